@@ -43,6 +43,7 @@ pub(crate) fn create_acls(
     let refused = readable_records::check(context).err();
     let mut records = Vec::<MetadataRecord>::new();
     let mut new = BTreeSet::new();
+
     let mut create = |creation: &AclCreation| -> Result<(), ApiError> {
         let acl = acl(creation)?;
         check_host(context, &acl.host)?;
@@ -74,7 +75,6 @@ pub(crate) fn create_acls(
         );
         records.push(record.into());
         new.insert(acl);
-
         Ok(())
     };
 
@@ -158,6 +158,7 @@ fn check_host(context: &Context<'_>, host: &str) -> Result<(), ApiError> {
     if !is_network(host) {
         return Ok(());
     }
+
     if !features::has_cidr_hosts(context.image) {
         let message = "CIDR-based ACL host patterns require metadata version 4.4-IV1 or higher.";
         return Err(ApiError::new(ErrorCode::UnsupportedVersion, message));

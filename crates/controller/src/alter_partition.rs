@@ -30,28 +30,31 @@ pub(crate) fn alter_partition(
     let mut records = Vec::new();
     let topics = request.topics.iter().map(|topic| {
         let image = context.image.topic_by_id(TopicId(topic.topic_id));
+
         let mut alter = |proposed: &Proposed| {
             let decided = image
                 .ok_or(ErrorCode::UnknownTopicId)
-                .and_then(|image| alter_one(context, leader, image, proposed))
-                .and_then(|(answer, record)| {
+                .and_then(|image| alter_one(context, leader, image, proposed));
+            let error = match decided {
+                Ok((answer, record)) => {
                     let moves_leader = record
                         .as_ref()
                         .is_some_and(|record| record.leader != LEADER_UNCHANGED);
                     records.extend(record.map(Into::into));
 
-                    if moves_leader {
-                        Err(ErrorCode::NewLeaderElected)
-                    } else {
-                        Ok(answer)
+                    if !moves_leader {
+                        return answer;
                     }
-                });
+                    ErrorCode::NewLeaderElected
+                }
+                Err(error) => error,
+            };
 
-            decided.unwrap_or_else(|error| PartitionData {
+            PartitionData {
                 partition_index: proposed.partition_index,
                 error_code: error.code(),
                 ..Default::default()
-            })
+            }
         };
 
         TopicData {
@@ -90,14 +93,14 @@ fn alter_one(
         .iter()
         .map(|member| BrokerId(member.broker_id))
         .collect();
-    let change = PartitionChange::new(context, topic, partition)
+
+    let record = PartitionChange::new(context, topic, partition)
         .elect(allowed_election(context, topic))
-        .in_sync(isr);
-    let record = change
+        .in_sync(isr)
         .recovery_state(recovery_state)
         .record(topic.id, index);
-    let changed = i32::from(record.is_some());
 
+    let changed = i32::from(record.is_some());
     let isr = record.as_ref().and_then(|record| record.isr.clone());
     let answer = PartitionData {
         partition_index: index.0,
@@ -159,6 +162,7 @@ fn check(
         let broker = context.image.broker(BrokerId(id));
         broker.is_some_and(|broker| broker.is_active() && (epoch == -1 || broker.epoch.0 == epoch))
     };
+
     let mut members = proposed
         .new_isr_with_epochs
         .iter()

@@ -53,12 +53,17 @@ pub(crate) fn assign_replicas_to_dirs(
                     request.has_lost_end,
                 );
 
-                let error = assigned
-                    .map(|record| records.extend(record.map(Into::into)))
-                    .err();
+                let error = match assigned {
+                    Ok(record) => {
+                        records.extend(record.map(Into::into));
+                        ErrorCode::None
+                    }
+                    Err(error) => error,
+                };
+
                 PartitionData {
                     partition_index: index,
-                    error_code: error.unwrap_or(ErrorCode::None).code(),
+                    error_code: error.code(),
                 }
             };
 

@@ -24,7 +24,7 @@ pub use step::BalanceStep;
 
 use crate::partition_reassignments::is_in_progress;
 
-/// How many partitions a line of the log names.
+/// The maximum number of partitions that a line of the log names.
 const NAMED_MAX: usize = 50;
 
 fn find(image: &Image, (topic, index): PartitionKey) -> Option<(&TopicImage, &PartitionImage)> {
@@ -48,8 +48,8 @@ fn copying<'a>(
         .filter(|(key, _)| is_being_copied(image, **key))
 }
 
-/// Whether a partition is being moved, and has a leader to copy from. A move without one may wait for ever, and holds
-/// up no other.
+/// Whether a partition is being moved, and has a leader to copy from. A move without a leader may wait for ever, and
+/// does not hold up other moves.
 fn is_being_copied(image: &Image, key: PartitionKey) -> bool {
     find(image, key)
         .is_some_and(|(_, partition)| is_in_progress(partition) && partition.leader.is_some())

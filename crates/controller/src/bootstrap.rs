@@ -33,10 +33,10 @@ pub(crate) fn activation_records(
         })
         .collect();
 
-    if levels
+    let keeps_eligible_replicas = levels
         .iter()
-        .any(|(name, level)| name == ELIGIBLE_LEADER_REPLICAS && *level > 0)
-    {
+        .any(|(name, level)| name == ELIGIBLE_LEADER_REPLICAS && *level > 0);
+    if keeps_eligible_replicas {
         records.extend(common_min_isr(image, file));
     }
 
@@ -45,7 +45,7 @@ pub(crate) fn activation_records(
 }
 
 /// The records that give all brokers the same default of `min.insync.replicas`, which eligible leader replicas require:
-/// that of the controller's file unless there is one already. Values of individual brokers are removed.
+/// the value in the controller's file, unless there is a default already. Values of individual brokers are removed.
 pub(crate) fn common_min_isr(image: &Image, file: &ServerConfig) -> Vec<MetadataRecord> {
     let record = |resource_name: String, value| ConfigRecord {
         resource_type: BROKER,

@@ -108,11 +108,11 @@ pub(crate) fn alter_configs(
                 let set = wanted().filter(|(name, value)| {
                     is_recorded(resource, current.get(name), value.as_ref())
                 });
-
                 let gone = current
                     .keys()
                     .filter(|name| !names.contains(*name))
                     .map(|name| (name.clone(), None));
+
                 let changed: Vec<NewValue> = set.chain(gone).collect();
                 check(context, resource, current.clone(), &changed, requester)?;
                 mirrors.check_change(context, resource, &changed)?;
@@ -144,7 +144,7 @@ pub(crate) fn alter_configs(
     }
 }
 
-/// The records for a change by a mirror, with the same checks. It must leave `min.insync.replicas` alone.
+/// The records for a change by a mirror, with the checks of a request. It must leave `min.insync.replicas` alone.
 pub(crate) fn checked_records(
     context: &Context<'_>,
     resource: &ConfigResource,
@@ -216,7 +216,6 @@ impl Changes {
             }
 
             self.seen.insert(resource.clone(), self.outcomes.len());
-
             let changed = decide(&resource)?;
             self.records_of.insert(resource, changed);
             Ok(())
@@ -260,16 +259,15 @@ impl Changes {
                 "changing configuration"
             );
 
-            self.records
-                .extend(changed.into_iter().map(|(name, value)| {
-                    let resource_name = resource_name.clone();
-                    MetadataRecord::from(ConfigRecord {
-                        resource_type,
-                        resource_name,
-                        name,
-                        value,
-                    })
-                }));
+            let records = changed.into_iter().map(|(name, value)| {
+                MetadataRecord::from(ConfigRecord {
+                    resource_type,
+                    resource_name: resource_name.clone(),
+                    name,
+                    value,
+                })
+            });
+            self.records.extend(records);
         }
 
         if context.keeps_eligible_replicas() {
@@ -286,12 +284,11 @@ impl Changes {
     fn clear_eligible_replicas(&mut self) {
         let topic_of = |record: &MetadataRecord| match record {
             MetadataRecord::Config(config) if config.name == MIN_INSYNC_REPLICAS => {
-                let is_topic = config.resource_type == TOPIC;
-                Some(if is_topic {
-                    config.resource_name.clone()
+                if config.resource_type == TOPIC {
+                    Some(config.resource_name.clone())
                 } else {
-                    String::new()
-                })
+                    Some(String::new())
+                }
             }
             _ => None,
         };
@@ -329,6 +326,7 @@ fn check_cordoned(before: Option<&String>, after: &str) -> Result<(), ApiError> 
             .map(|entry| entry.trim().to_owned())
             .collect::<BTreeSet<_>>()
     };
+
     let before = before.map(|list| directories(list)).unwrap_or_default();
     if after.trim().is_empty() || directories(after).is_subset(&before) {
         return Ok(());
@@ -436,8 +434,9 @@ fn check(
             ));
         }
 
-        if let (CORDONED_DIRECTORIES, Some(value), true) =
-            (name.as_str(), value, requester.is_unchecked())
+        if name == CORDONED_DIRECTORIES
+            && requester.is_unchecked()
+            && let Some(value) = value
         {
             check_cordoned(all.get(name), value)?;
         }
@@ -457,8 +456,12 @@ fn check(
                 );
                 return Err(ApiError::new(ErrorCode::InvalidConfig, message));
             }
-            Some(value) => drop(all.insert(name.clone(), value.clone())),
-            None => drop(all.remove(name)),
+            Some(value) => {
+                all.insert(name.clone(), value.clone());
+            }
+            None => {
+                all.remove(name);
+            }
         }
     }
 

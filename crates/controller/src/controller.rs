@@ -59,9 +59,9 @@ pub struct ControllerSettings {
     pub new_cluster_features: Vec<(String, i16)>,
     /// The users with whom a new cluster starts. Ignored if there is metadata already.
     pub new_cluster_accounts: Vec<UserScramCredentialRecord>,
-    /// For generating ids and placing replicas.
+    /// The randomness for generating ids and placing replicas.
     pub randomness: Arc<dyn Randomness>,
-    /// For the times of decisions and of delegation tokens.
+    /// The clock for the times of decisions and of delegation tokens.
     pub clock: Arc<dyn WallClock>,
 }
 
@@ -108,6 +108,7 @@ impl Controller {
         );
         let sessions = Sessions::begin(&committed, timeout, now);
         let decided = Replay::new(Arc::clone(&committed), committed.metadata_offset() + 1);
+
         let config = DynamicConfig::new(Arc::clone(&settings.config));
         let ServerConfig {
             controller_quota_window_num: samples,
@@ -118,7 +119,6 @@ impl Controller {
             QuotaKind::ControllerMutation,
             QuotaWindow::new(samples, seconds),
         );
-
         let tokens = DelegationTokens::new(&settings.config, &committed);
         let mut controller = Self {
             settings,
@@ -136,7 +136,6 @@ impl Controller {
             loads: LoadReports::default(),
             logs: ReplicaLogs::new(now),
         };
-
         controller.follow_dynamic_settings();
         controller
     }
@@ -264,11 +263,8 @@ impl Controller {
         now: Duration,
     ) -> ReportLogsResponse {
         let context = context(&self.settings, &self.config, &self.decided, &self.voters);
-        if let Err(error) = registration::check_epoch(
-            context.image,
-            BrokerId(request.broker_id),
-            request.broker_epoch,
-        ) {
+        let broker = BrokerId(request.broker_id);
+        if let Err(error) = registration::check_epoch(context.image, broker, request.broker_epoch) {
             return ReportLogsResponse {
                 error_code: error.code(),
             };
@@ -347,10 +343,8 @@ impl Controller {
 
     /// Handles AlterPartition, version 3. Errors are in the response, per partition.
     pub fn alter_partition(&mut self, request: &AlterPartitionRequest) -> AlterPartitionResponse {
-        let decision = alter_partition::alter_partition(
-            &context(&self.settings, &self.config, &self.decided, &self.voters),
-            request,
-        );
+        let context = context(&self.settings, &self.config, &self.decided, &self.voters);
+        let decision = alter_partition::alter_partition(&context, request);
         self.adopt(decision)
     }
 
@@ -397,11 +391,8 @@ impl Controller {
         request: &AlterConfigsRequest,
         requester: &Requester,
     ) -> AlterConfigsResponse {
-        let decision = config_changes::alter_configs(
-            &context(&self.settings, &self.config, &self.decided, &self.voters),
-            request,
-            requester,
-        );
+        let context = context(&self.settings, &self.config, &self.decided, &self.voters);
+        let decision = config_changes::alter_configs(&context, request, requester);
         self.adopt_settings(decision)
     }
 
@@ -576,6 +567,7 @@ impl Controller {
         let decision =
             heartbeat::broker_heartbeat(&before, &mut self.sessions, &self.committed, request, now);
         let response = self.adopt(decision);
+
         let after = context(&self.settings, &self.config, &self.decided, &self.voters);
         let records = heartbeat::directories_change(&after, request);
         self.adopt(Decision { records, response })
@@ -648,10 +640,8 @@ impl Controller {
     pub fn fence_lost_broker(&mut self, broker: BrokerId) {
         self.sessions.end(broker);
 
-        let records = registration::fence(
-            &context(&self.settings, &self.config, &self.decided, &self.voters),
-            broker,
-        );
+        let context = context(&self.settings, &self.config, &self.decided, &self.voters);
+        let records = registration::fence(&context, broker);
         self.adopt(Decision {
             records,
             response: (),
@@ -659,15 +649,10 @@ impl Controller {
     }
 
     /// Elects leaders for partitions without one where `unclean.leader.election.enable` is set, up to Kafka's limit at
-    /// a time. Only those whose brokers report no logs need this.
+    /// a time. Only partitions whose brokers report no logs need this.
     pub fn elect_unclean_leaders(&mut self) {
-        let records = leadership::unclean_elections(&context(
-            &self.settings,
-            &self.config,
-            &self.decided,
-            &self.voters,
-        ));
-
+        let context = context(&self.settings, &self.config, &self.decided, &self.voters);
+        let records = leadership::unclean_elections(&context);
         if !records.is_empty() {
             tracing::warn!(
                 partitions = records.len(),
@@ -732,13 +717,8 @@ impl Controller {
 
     /// Adds a change that the controller makes of its own accord to the batch.
     pub(crate) fn change(&mut self, decide: impl FnOnce(&Context<'_>) -> Vec<MetadataRecord>) {
-        let records = decide(&context(
-            &self.settings,
-            &self.config,
-            &self.decided,
-            &self.voters,
-        ));
-
+        let context = context(&self.settings, &self.config, &self.decided, &self.voters);
+        let records = decide(&context);
         self.adopt(Decision {
             records,
             response: (),

@@ -14,7 +14,7 @@ use dohle_protocol::records::metadata::{RegisterControllerRecord, UnregisterCont
 
 use crate::decision::{ApiError, Context, Decision};
 
-/// Records the registration of a controller, which replaces that of its earlier process.
+/// Records the registration of a controller, which replaces the registration of its earlier process.
 pub(crate) fn register_controller(
     context: &Context<'_>,
     request: &ControllerRegistrationRequest,
@@ -30,12 +30,12 @@ pub(crate) fn register_controller(
         port: listener.port,
         security_protocol: listener.security_protocol,
     });
-
     let features = request.features.iter().map(|feature| ControllerFeature {
         name: feature.name.clone(),
         min_supported_version: feature.min_supported_version,
         max_supported_version: feature.max_supported_version,
     });
+
     let record = RegisterControllerRecord {
         controller_id: request.controller_id,
         incarnation_id: request.incarnation_id,
@@ -67,7 +67,6 @@ pub(crate) fn check_group_settings(context: &Context<'_>) -> Result<(), ApiError
                 .get(GROUP_VERSION)
                 .is_none_or(|range| range.max == 0)
     });
-
     let Some(voter) = returning else {
         return Ok(());
     };

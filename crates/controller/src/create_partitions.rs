@@ -37,33 +37,32 @@ pub(crate) fn create_partitions(
         .iter()
         .map(|name| result(name, Err(duplicate())))
         .collect();
-    let mut records = Vec::new();
 
+    let mut records = Vec::new();
     // Partitions that do not fit have been placed, too. If they did not count, one request could occupy the controller
     // for long.
     let mut unfit_count = 0;
-    for topic in request
+    let wanted = request
         .topics
         .iter()
-        .filter(|topic| !twice.contains(topic.name.as_str()))
-    {
+        .filter(|topic| !twice.contains(topic.name.as_str()));
+    for topic in wanted {
         let added = check_new_partitions(context.image, &topic.name).and_then(|()| {
-            new_partitions(context, topic, RECORDS_MAX - records.len() - unfit_count)
-        });
-        let added = added.and_then(|added| {
-            headroom
-                .check(&added)
-                .inspect_err(|_| unfit_count += added.len())?;
+            let records_max = RECORDS_MAX - records.len() - unfit_count;
+            let added = new_partitions(context, topic, records_max)?;
+
+            if let Err(error) = headroom.check(&added) {
+                unfit_count += added.len();
+                return Err(error);
+            }
             quota.take(added.len())?;
             headroom.take(&added);
 
-            Ok(added)
+            records.extend(added);
+            Ok(())
         });
 
-        results.push(result(
-            &topic.name,
-            added.map(|added| records.extend(added)),
-        ));
+        results.push(result(&topic.name, added));
     }
 
     if request.validate_only {
@@ -98,11 +97,10 @@ pub(crate) fn new_partitions(
         .image
         .topic(&asked.name)
         .ok_or_else(|| ApiError::without_message(ErrorCode::UnknownTopicOrPartition))?;
+
     let additional = additional_partitions(topic, asked)?;
-    if let Some(assignments) = asked
-        .assignments
-        .as_ref()
-        .filter(|assignments| assignments.len() != additional)
+    if let Some(assignments) = &asked.assignments
+        && assignments.len() != additional
     {
         return Err(ApiError::new(
             ErrorCode::InvalidReplicaAssignment,
@@ -168,6 +166,7 @@ fn place_as_assigned(
     let refuse = |message| ApiError::new(ErrorCode::InvalidReplicaAssignment, message);
     let replicas: Vec<BrokerId> = brokers.iter().copied().map(BrokerId).collect();
     check_replicas(context.image, &replicas, Some(replication_factor))?;
+
     NewPartition::new(context, replicas).ok_or_else(|| {
         refuse(format!(
             "All brokers specified in the manual partition assignment for partition {index} are fenced or in controlled \

@@ -85,21 +85,20 @@ pub(crate) fn create_topics(
         .filter(|topic| !refused.contains_key(topic.name.as_str()))
         .collect();
 
-    if wanted
+    let partition_count: i64 = wanted
         .iter()
         .map(|topic| partitions_asked_for(context, topic))
-        .sum::<i64>()
-        > PARTITIONS_MAX
-    {
+        .sum();
+    if partition_count > PARTITIONS_MAX {
         return refuse_all("Excessively large number of partitions per request.");
     }
 
     let mut records = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in wanted {
-        match NewTopic::decide(context, topic)
-            .and_then(|new| new.admit(quota, headroom).map(|()| new))
-        {
+        let admitted = NewTopic::decide(context, topic)
+            .and_then(|new| new.admit(quota, headroom).map(|()| new));
+        match admitted {
             Ok(new) => {
                 topics.push(new.result(context));
                 records.extend(new.records);
@@ -289,6 +288,7 @@ fn topic_records(
         name: name.as_str().to_owned(),
         topic_id: id,
     })];
+
     records.extend(overrides.iter().map(|(name, value)| {
         let resource_name = resource_name.clone();
         let name = name.clone();
@@ -310,7 +310,7 @@ fn topic_records(
     records
 }
 
-/// Finds a topic that could not be told from a new one with this name.
+/// Finds a topic that could be mistaken for a new one with this name.
 fn colliding_topic<'a>(context: &Context<'a>, name: &str) -> Option<&'a TopicName> {
     if context.config.log_dirs_ignore_case()
         && let Some(other) = context
@@ -432,7 +432,6 @@ fn place_as_assigned(
             .copied()
             .map(BrokerId)
             .collect();
-
         check_replicas(context.image, &replicas, replication_factor)?;
         replication_factor = Some(replicas.len());
 

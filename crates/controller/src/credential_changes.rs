@@ -85,12 +85,8 @@ fn delete(
     let ScramCredentialDeletion { name, mechanism } = deletion;
     check(name, *mechanism)?;
 
-    if context
-        .image
-        .accounts()
-        .credential(name, *mechanism)
-        .is_none()
-    {
+    let accounts = context.image.accounts();
+    if accounts.credential(name, *mechanism).is_none() {
         let message = "Attempt to delete a user credential that does not exist";
         return Err(ApiError::new(ErrorCode::ResourceNotFound, message));
     }
@@ -104,6 +100,7 @@ fn delete(
 
 fn upsert(upsertion: &ScramCredentialUpsertion) -> Result<MetadataRecord, ApiError> {
     let hash = check(&upsertion.name, upsertion.mechanism)?;
+
     let unacceptable =
         |message: &str| Err(ApiError::new(ErrorCode::UnacceptableCredential, message));
     let iterations = match u32::try_from(upsertion.iterations) {
@@ -114,7 +111,7 @@ fn upsert(upsertion: &ScramCredentialUpsertion) -> Result<MetadataRecord, ApiErr
         return unacceptable("Too many iterations");
     }
 
-    // Everyone could prove to know it.
+    // Everyone could prove to know an empty password.
     if upsertion.salted_password.is_empty() {
         return unacceptable("Password must not be empty");
     }

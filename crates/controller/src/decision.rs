@@ -12,7 +12,7 @@ use dohle_security::ClientIdentity;
 /// The maximum number of records for a single user request, as in Kafka.
 pub(crate) const RECORDS_MAX: usize = 10_000;
 
-/// Kafka's error message for requests that exceed it.
+/// Kafka's error message for requests that exceed [`RECORDS_MAX`].
 pub(crate) const TOO_MANY_RECORDS: &str = "Unable to perform excessively large batch operation.";
 
 /// The name of an unknown topic in the message for each of its partitions. One that is too long for a topic is cut,
@@ -63,7 +63,7 @@ pub(crate) struct Context<'a> {
     /// The node's own configuration, including dynamic overrides from the image. Provides the
     /// defaults for topics, among others.
     pub(crate) config: &'a ServerConfig,
-    /// For generating ids and placing replicas.
+    /// The randomness for generating ids and placing replicas.
     pub(crate) randomness: &'a dyn Randomness,
     /// The ids of the controllers with a vote.
     pub(crate) voters: &'a [i32],
@@ -92,6 +92,7 @@ impl Context<'_> {
             .topic_override(&topic.name, MIN_INSYNC_REPLICAS)
             .and_then(|value| value.trim().parse().ok());
         let configured: i32 = own.unwrap_or(self.config.topic_defaults.min_insync_replicas);
+
         let replicas = topic
             .partition(PartitionIndex(0))
             .map_or(1, |partition| partition.replicas.len());
@@ -100,10 +101,10 @@ impl Context<'_> {
 
     /// Whether a replica outside the ISR may become leader of a topic's partition if no other is left.
     pub(crate) fn allows_unclean_election(&self, topic: &TopicName) -> bool {
-        match self
+        let own = self
             .image
-            .topic_override(topic, "unclean.leader.election.enable")
-        {
+            .topic_override(topic, "unclean.leader.election.enable");
+        match own {
             Some(value) => value.trim().eq_ignore_ascii_case("true"),
             None => self.config.topic_defaults.unclean_leader_election_enable,
         }
@@ -113,7 +114,7 @@ impl Context<'_> {
 /// The records to commit, and the response to send once they are committed.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Decision<R> {
-    /// Committed together, in this order. Empty if nothing changes.
+    /// The records, which are committed together and in this order. Empty if nothing changes.
     pub(crate) records: Vec<MetadataRecord>,
     /// The response.
     pub(crate) response: R,
@@ -133,7 +134,7 @@ impl<R> Decision<R> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ApiError {
     pub(crate) code: ErrorCode,
-    /// `None` if Kafka lets the client derive the message from the code.
+    /// The message. `None` if Kafka lets the client derive it from the code.
     pub(crate) message: Option<String>,
 }
 

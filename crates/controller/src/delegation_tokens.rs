@@ -27,10 +27,10 @@ const PRINCIPALS_BYTES_MAX: usize = 32_000;
 
 /// Decides about the delegation tokens of one leader's term.
 pub(crate) struct DelegationTokens {
-    /// `None` if tokens are disabled.
+    /// The key from which the HMACs are made. `None` if tokens are disabled.
     secret: Option<SecretKey>,
-    /// The ids of all tokens by their HMACs, with which requests name them. Unlike that of a tree, the time of a
-    /// lookup does not tell how much of an HMAC is right.
+    /// The ids of all tokens by their HMACs, with which requests name them. Unlike in a tree, the time of a lookup does
+    /// not reveal how much of an HMAC is right.
     ids: HashMap<Vec<u8>, String>,
 }
 
@@ -77,9 +77,9 @@ impl DelegationTokens {
             ..Default::default()
         };
 
-        let secret = match client_of(requester)
-            .and_then(|_| self.check_creation(context, request, &owner))
-        {
+        let checked =
+            client_of(requester).and_then(|_| self.check_creation(context, request, &owner));
+        let secret = match checked {
             Ok(secret) => secret,
             Err(error) => {
                 response.error_code = error.code();
@@ -112,6 +112,7 @@ impl DelegationTokens {
         let hmac = secret.hmac(&token.token_id);
         self.ids.insert(hmac.clone(), token.token_id.clone());
         tracing::info!(token_id = token.token_id, %owner, requester = %client, "creating a delegation token");
+
         response.issue_timestamp_ms = now_ms;
         response.expiry_timestamp_ms = token.expiration_timestamp;
         response.max_timestamp_ms = max_timestamp;
@@ -133,11 +134,9 @@ impl DelegationTokens {
 
         // A login makes a user of the owner's name, so an owner of another kind would act as someone whom no ACL has
         // been checked for.
+        let mut renewers = request.renewers.iter();
         if owner.kind() != Principal::USER
-            || request
-                .renewers
-                .iter()
-                .any(|it| it.principal_type != Principal::USER)
+            || renewers.any(|it| it.principal_type != Principal::USER)
         {
             return Err(ErrorCode::InvalidPrincipalType);
         }
@@ -147,12 +146,10 @@ impl DelegationTokens {
             .iter()
             .map(|renewer| renewer.principal_name.as_str())
             .chain([owner.name()]);
-
-        if names
+        let principals_bytes: usize = names
             .map(|name| Principal::USER.len() + 1 + name.len())
-            .sum::<usize>()
-            > PRINCIPALS_BYTES_MAX
-        {
+            .sum();
+        if principals_bytes > PRINCIPALS_BYTES_MAX {
             return Err(ErrorCode::InvalidRequest);
         }
 
@@ -257,9 +254,11 @@ impl DelegationTokens {
             .as_ref()
             .ok_or(ErrorCode::DelegationTokenAuthDisabled)?;
 
-        features::has_delegation_tokens(context.image)
-            .then_some(secret)
-            .ok_or(ErrorCode::UnsupportedVersion)
+        if !features::has_delegation_tokens(context.image) {
+            return Err(ErrorCode::UnsupportedVersion);
+        }
+
+        Ok(secret)
     }
 
     fn find<'a>(
@@ -300,7 +299,7 @@ pub(crate) fn expired_tokens(
         .filter(move |token| valid_until_ms(token) < now_ms)
 }
 
-/// Nodes have no tokens of their own.
+/// The principal of the client that asks. Nodes have no tokens of their own.
 fn client_of(requester: &Requester) -> Result<&Principal, ErrorCode> {
     match requester {
         Requester::Client { client, .. } => Ok(&client.principal),
@@ -310,44 +309,47 @@ fn client_of(requester: &Requester) -> Result<&Principal, ErrorCode> {
     }
 }
 
-/// As in Kafka, neither an ACL nor a super user can take the place of the owner or a renewer.
+/// Checks that the requester is the owner or a renewer of a token. As in Kafka, neither an ACL nor a super user can
+/// take their place.
 fn check_renewer(token: &DelegationTokenRecord, requester: &Requester) -> Result<(), ErrorCode> {
     let client = client_of(requester)?.to_string();
-    let is_allowed = token.owner == client || token.renewers.contains(&client);
-    is_allowed
-        .then_some(())
-        .ok_or(ErrorCode::DelegationTokenOwnerMismatch)
+    if token.owner != client && !token.renewers.contains(&client) {
+        return Err(ErrorCode::DelegationTokenOwnerMismatch);
+    }
+
+    Ok(())
 }
 
 fn check_validity(token: &DelegationTokenRecord, now_ms: i64) -> Result<(), ErrorCode> {
-    (now_ms <= valid_until_ms(token))
-        .then_some(())
-        .ok_or(ErrorCode::DelegationTokenExpired)
+    if now_ms > valid_until_ms(token) {
+        return Err(ErrorCode::DelegationTokenExpired);
+    }
+
+    Ok(())
 }
 
 /// The end of the period that a client has asked for. One that is not positive stands for the maximum.
 fn after(now_ms: i64, requested_ms: i64, max_ms: i64) -> i64 {
-    now_ms.saturating_add(if requested_ms > 0 {
+    let period_ms = if requested_ms > 0 {
         requested_ms.min(max_ms)
     } else {
         max_ms
-    })
+    };
+    now_ms.saturating_add(period_ms)
 }
 
 /// The record that moves the expiry of a token towards `end_ms`, and the new time.
 fn expiring_at(token: &DelegationTokenRecord, end_ms: i64) -> (MetadataRecord, i64) {
     let expiration_timestamp = end_ms.min(token.max_timestamp);
-    (
-        DelegationTokenRecord {
-            expiration_timestamp,
-            ..token.clone()
-        }
-        .into(),
+    let changed = DelegationTokenRecord {
         expiration_timestamp,
-    )
+        ..token.clone()
+    };
+
+    (changed.into(), expiration_timestamp)
 }
 
-/// `response` takes the error code and the time of expiry.
+/// The decision for a change of a token's expiry. `response` takes the error code and the time of expiry.
 fn decision<R>(
     change: Result<(MetadataRecord, i64), ErrorCode>,
     response: impl FnOnce(i16, i64) -> R,

@@ -67,10 +67,12 @@ pub(crate) fn delete_topics(
                     .image
                     .topic_by_id(id)
                     .map_or(0, |topic| topic.partition_count());
-                let removed = quota
-                    .take(partitions)
-                    .map(|()| records.push(RemoveTopicRecord { topic_id: id.0 }.into()));
-                let (error_code, error_message) = ApiError::parts(removed.err());
+                let admitted = quota.take(partitions);
+                if admitted.is_ok() {
+                    records.push(RemoveTopicRecord { topic_id: id.0 }.into());
+                }
+
+                let (error_code, error_message) = ApiError::parts(admitted.err());
                 responses.push(DeletableTopicResult {
                     name: Some(name),
                     topic_id: id.0,

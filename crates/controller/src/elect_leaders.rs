@@ -44,7 +44,7 @@ pub(crate) fn elect_leaders(
         }
     };
 
-    let mut records = Vec::new();
+    let mut records: Vec<MetadataRecord> = Vec::new();
     let mut awaited = None;
     let mut elect = |topic: &TopicImage, index, partition: &PartitionImage| {
         let mut change = PartitionChange::new(context, topic, partition)
@@ -108,7 +108,6 @@ pub(crate) fn elect_leaders(
         );
     }
 
-    let records: Vec<MetadataRecord> = records;
     Decision {
         records,
         response: ElectLeadersResponse {
@@ -175,6 +174,7 @@ fn elect_leader(
     index: PartitionIndex,
 ) -> Result<PartitionChangeRecord, ApiError> {
     let partition = change.partition();
+
     let is_preferred = election == Election::Preferred;
     let is_needed = match partition.leader {
         None => true,

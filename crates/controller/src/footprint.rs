@@ -9,14 +9,15 @@ use dohle_metadata::{Image, TopicImage, config_resource_type};
 use dohle_model::{BrokerId, PartitionIndex, TopicId};
 use dohle_protocol::records::metadata::{MetadataRecord, MirrorRecord};
 
-/// A partition in the metadata, which every node has.
+/// The cost of a partition in the metadata, which every node has.
 const PARTITION_BYTES: usize = 1 << 10;
-/// A replica and its log, on the broker that hosts it.
+/// The cost of a replica and its log, on the broker that hosts it.
 const REPLICA_BYTES: usize = 4 << 10;
-/// The entry of a topic that is or was mirrored.
+/// The cost of the entry of a topic that is or was mirrored.
 const MIRROR_TOPIC_BYTES: usize = 512;
 
-/// An ACL, a quota or a setting that a mirror has copied. These count, because a source decides how many there are.
+/// The cost of an ACL, a quota or a setting that a mirror has copied. These count, because a source decides how many
+/// there are.
 fn copy_bytes(key: &str) -> usize {
     1024 + 4 * key.len()
 }
@@ -25,12 +26,12 @@ fn copies_bytes(image: &Image, mirror: &str) -> usize {
     image.mirrors().copies(mirror).map(copy_bytes).sum()
 }
 
-/// A topic without its partitions. Several indexes have a copy of its name.
+/// The cost of a topic without its partitions. Several indexes have a copy of its name.
 fn topic_bytes(name: &str) -> usize {
     2048 + 8 * name.len()
 }
 
-/// One setting of a topic. A value can be a long list, which brokers also keep in parsed form.
+/// The cost of one setting of a topic. A value can be a long list, which brokers also keep in parsed form.
 fn setting_bytes(value: &str) -> usize {
     512 + 4 * value.len()
 }
@@ -116,9 +117,9 @@ impl Footprint {
                 self.metadata_bytes = self
                     .metadata_bytes
                     .saturating_sub(metadata_bytes(before, topic));
-                topic
-                    .partitions()
-                    .for_each(|(_, partition)| self.remove_replicas(&partition.replicas));
+                for (_, partition) in topic.partitions() {
+                    self.remove_replicas(&partition.replicas);
+                }
             }
             MetadataRecord::Mirror(record) => self.follow_mirrors(before, record),
             _ => {}
@@ -130,7 +131,6 @@ impl Footprint {
             .topics
             .iter()
             .filter(|it| before.mirrors().topic(TopicId(it.topic_id)).is_none());
-
         let copies = |is_removed| -> usize {
             record
                 .copies
@@ -139,12 +139,12 @@ impl Footprint {
                 .map(|it| copy_bytes(&it.key))
                 .sum()
         };
-
         let deleted = record
             .mirrors
             .iter()
             .filter(|it| it.state == 0)
             .map(|it| copies_bytes(before, &it.name));
+
         self.metadata_bytes += new_topics.count() * MIRROR_TOPIC_BYTES + copies(false);
         self.metadata_bytes = self
             .metadata_bytes
@@ -161,13 +161,15 @@ impl Footprint {
         for broker in brokers {
             match self.replicas.get_mut(broker) {
                 Some(count) if *count > 1 => *count -= 1,
-                _ => drop(self.replicas.remove(broker)),
+                _ => {
+                    self.replicas.remove(broker);
+                }
             }
         }
     }
 }
 
-/// A topic in the metadata, with its settings and partitions.
+/// The cost of a topic in the metadata, with its settings and partitions.
 fn metadata_bytes(image: &Image, topic: &TopicImage) -> usize {
     let settings: usize = image
         .topic_overrides(&topic.name)
@@ -175,10 +177,10 @@ fn metadata_bytes(image: &Image, topic: &TopicImage) -> usize {
         .map(String::as_str)
         .map(setting_bytes)
         .sum();
-
     let mirrored = image
         .mirrors()
         .topic(topic.id)
         .map_or(0, |_| MIRROR_TOPIC_BYTES);
+
     topic_bytes(&topic.name) + settings + mirrored + topic.partition_count() * PARTITION_BYTES
 }

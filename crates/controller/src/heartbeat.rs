@@ -16,13 +16,13 @@ use crate::sessions::Sessions;
 /// The state of a broker from the controller's point of view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BrokerControlState {
-    /// It leads no partitions and is hidden from clients.
+    /// The broker leads no partitions and is hidden from clients.
     Fenced,
-    /// It is alive and may lead partitions.
+    /// The broker is alive and may lead partitions.
     Unfenced,
-    /// It is handing over its leaderships and waits until all other brokers know.
+    /// The broker is handing over its leaderships and waits until all other brokers know.
     ControlledShutdown,
-    /// It is fenced and may shut down.
+    /// The broker is fenced and may shut down.
     ShutdownNow,
 }
 
@@ -162,28 +162,22 @@ fn change_standing(
         BrokerControlState::Unfenced => {
             tracing::info!(broker = %id, broker_epoch = %epoch, "unfencing a broker: it has caught up");
 
-            let mut records = vec![
-                BrokerRegistrationChangeRecord {
-                    fenced: -1,
-                    ..change
-                }
-                .into(),
-            ];
-
+            let unfencing = BrokerRegistrationChangeRecord {
+                fenced: -1,
+                ..change
+            };
+            let mut records = vec![unfencing.into()];
             records.extend(broker_returns(context, id));
             records
         }
         BrokerControlState::ControlledShutdown => {
             tracing::info!(broker = %id, broker_epoch = %epoch, "moving leaderships: the broker wants to shut down");
 
-            let mut records = vec![
-                BrokerRegistrationChangeRecord {
-                    in_controlled_shutdown: 1,
-                    ..change
-                }
-                .into(),
-            ];
-
+            let shutdown = BrokerRegistrationChangeRecord {
+                in_controlled_shutdown: 1,
+                ..change
+            };
+            let mut records = vec![shutdown.into()];
             records.extend(broker_leaves(context, id));
             records
         }
@@ -200,6 +194,7 @@ pub(crate) fn directories_change(
         Some(broker) if broker.epoch.0 == request.broker_epoch => broker,
         _ => return Vec::new(),
     };
+
     let id = broker.id;
     let epoch = broker.epoch;
     let change = BrokerRegistrationChangeRecord {
@@ -221,35 +216,31 @@ pub(crate) fn directories_change(
         tracing::warn!(broker = %id, ?offline, "log directories of a broker have failed");
 
         let log_dirs: Vec<Uuid> = online.iter().map(|directory| directory.0).collect();
-        records.push(
-            BrokerRegistrationChangeRecord {
-                log_dirs,
-                ..change.clone()
-            }
-            .into(),
-        );
+        let failure = BrokerRegistrationChangeRecord {
+            log_dirs,
+            ..change.clone()
+        };
+        records.push(failure.into());
     }
 
     if let Some(cordoned) = &request.cordoned_log_dirs
         && context.can_cordon_directories()
     {
-        let told: BTreeSet<Uuid> = cordoned.iter().copied().collect();
-        let known = broker.cordoned_log_directories.as_ref();
-        if known.is_none_or(|known| {
-            known
-                .iter()
-                .map(|directory| directory.0)
-                .collect::<BTreeSet<_>>()
-                != told
-        }) {
-            let cordoned_log_dirs = Some(cordoned.clone());
-            records.push(
-                BrokerRegistrationChangeRecord {
-                    cordoned_log_dirs,
-                    ..change
-                }
-                .into(),
-            );
+        let reported: BTreeSet<Uuid> = cordoned.iter().copied().collect();
+        let has_changed = broker
+            .cordoned_log_directories
+            .as_ref()
+            .is_none_or(|known| {
+                let known: BTreeSet<Uuid> = known.iter().map(|directory| directory.0).collect();
+                known != reported
+            });
+
+        if has_changed {
+            let cordoning = BrokerRegistrationChangeRecord {
+                cordoned_log_dirs: Some(cordoned.clone()),
+                ..change
+            };
+            records.push(cordoning.into());
         }
     }
 

@@ -26,7 +26,8 @@ pub(crate) fn leads_any(context: &Context<'_>, broker: BrokerId) -> bool {
         .contains_key(&broker)
 }
 
-/// The partitions of which a broker is an in-sync or an eligible replica. Free for one that has left them all.
+/// The partitions of which a broker is an in-sync or an eligible replica. The search costs nothing for a broker that
+/// has left them all.
 fn complete_replicas<'a>(
     context: &Context<'a>,
     broker: BrokerId,
@@ -156,6 +157,7 @@ pub(crate) fn elections_by_logs(
             let partition = topic
                 .partition(index)
                 .filter(|partition| partition.leader.is_none())?;
+
             let change = PartitionChange::new(context, topic, partition)
                 .elect(allowed_election(context, topic));
             if !change.allows_unclean_election()

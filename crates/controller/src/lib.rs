@@ -1,10 +1,30 @@
-//! The controller's decisions as pure functions: image, sessions, time and request in, records and
-//! response out. No async, no IO.
+//! The controller's decisions as pure functions: image, sessions, time and request in, records and response out.
 //!
-//! The caller of the [`Controller`] is a single actor on the leader of the quorum. It decides requests one
-//! after another, proposes all their records as one entry, and answers once that entry is committed. Entries
-//! only contain the results of decisions, so replay needs neither clock nor randomness. Errors and their
-//! messages are Kafka's, word for word.
+//! Every change of the cluster is decided here: topics, leaders, in-sync replicas, brokers, settings, ACLs, users,
+//! quotas, feature levels and mirrors. The crate `quorum` runs the decisions and commits their records.
+//!
+//! # Main types
+//! - [`Controller`] has a method for each request, and holds the decisions of one batch. [`Requester`] says on whose
+//!   behalf a request is made.
+//! - [`Balancer`] plans automatic balancing beside the controller's task, and hands it small [`BalanceStep`]s.
+//! - [`rebuilt_image`] makes the metadata with which a quorum begins after a disaster.
+//! - [`replica_placement`] places the replicas of new partitions.
+//!
+//! # The way of a request
+//! The caller is a single actor on the leader of the quorum.
+//! 1. The actor calls [`Controller::begin_batch`] with the committed image, and then one method for each waiting
+//!    request, such as [`Controller::create_topics`].
+//! 2. The method calls a function in the module of that request. The function reads the image from its `Context`, and
+//!    returns a `Decision`: records and a response. Elections, fencing and reassignments all go through
+//!    `PartitionChange`, so that they follow the same rules.
+//! 3. The controller replays the records on its own image, so the next decision of the batch sees their effects.
+//! 4. The actor proposes the result of [`Controller::take_records`] as one entry, and sends the responses once that
+//!    entry is committed.
+//!
+//! # What this crate may not do
+//! It has no async code and no IO. Time and randomness are passed in. Entries only contain the results of decisions, so
+//! replay needs neither. State outside the image, such as the sessions of brokers, must be soft state that a new leader
+//! can do without. Where Kafka refuses the same request, the error and its message are Kafka's, word for word.
 
 mod access_changes;
 mod alter_partition;

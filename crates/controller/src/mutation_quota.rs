@@ -11,7 +11,7 @@ use crate::decision::{ApiError, Requester};
 /// The quota of one request.
 pub(crate) struct MutationQuota<'a> {
     ledger: &'a mut Ledger,
-    /// `None` for nodes, and for clients without a limit.
+    /// The limit of the client. `None` for nodes, and for clients without a limit.
     quota: Option<Quota>,
     may_refuse: bool,
     now: Duration,

@@ -44,7 +44,7 @@ impl NewPartition {
             replicas: ids(&self.replicas),
             isr: ids(&self.isr),
             leader: self.isr[0].0,
-            // Lower epochs belong to the source, even after the stop: a reversal tells the records apart by that.
+            // Lower epochs belong to the source, even after the stop: a reversal distinguishes the records by that.
             leader_epoch: context
                 .image
                 .mirrors()
@@ -63,18 +63,18 @@ impl NewPartition {
 
 /// The log directory for a new replica: the broker's only one, or a placeholder that lets the broker choose.
 pub(crate) fn default_directory(image: &Image, broker: BrokerId) -> DirectoryId {
-    match image
+    let directories = image
         .broker(broker)
-        .map(|broker| broker.log_directories.as_slice())
-    {
+        .map(|broker| broker.log_directories.as_slice());
+    match directories {
         Some([only]) => *only,
         Some([]) | None => DirectoryId::MIGRATING,
         Some(_) => DirectoryId::UNASSIGNED,
     }
 }
 
-/// Checks a manual assignment of replicas to a partition. `replication_factor` is that of the topic's other
-/// partitions, if there are any.
+/// Checks a manual assignment of replicas to a partition. `replication_factor` is the number of replicas of the topic's
+/// other partitions, if there are any.
 ///
 /// # Errors
 /// INVALID_REPLICA_ASSIGNMENT, with Kafka's message.
@@ -98,11 +98,9 @@ pub(crate) fn check_replicas(
     for id in sorted {
         let unusable = match image.broker(id) {
             None => Some("no such broker is registered"),
-            Some(broker) => broker
-                .is_cordoned()
-                .then_some("all its log directories are cordoned"),
+            Some(broker) if broker.is_cordoned() => Some("all its log directories are cordoned"),
+            Some(_) => None,
         };
-
         if let Some(reason) = unusable {
             return refuse(format!(
                 "The manual partition assignment includes broker {id}, but {reason}."

@@ -10,7 +10,7 @@ use dohle_metadata::{ConfigResource, Image, features};
 /// Why a dynamic setting that Apache Kafka lacks cannot be stored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OwnSettingError {
-    /// Some nodes may not know it.
+    /// `dohle.version` is too low, so some nodes may not know the setting.
     #[error(
         "{0} cannot be set dynamically before dohle.version is 1. Once all nodes run a release of Dohle that supports it, run \
          `kafka-features upgrade --feature dohle.version=1`."
@@ -55,7 +55,7 @@ pub fn check_own_setting(
         .map_err(OwnSettingError::Value)
 }
 
-/// `safe.shutdown.timeout.ms`. `None` if a node stops without asking.
+/// The value of `safe.shutdown.timeout.ms`. `None` if a node stops without asking.
 #[must_use]
 pub fn safe_shutdown_timeout(config: &ServerConfig) -> Option<Duration> {
     duration(config, "safe.shutdown.timeout.ms").filter(|timeout| !timeout.is_zero())
@@ -90,6 +90,7 @@ impl BalanceSettings {
     pub fn of(config: &ServerConfig) -> Self {
         let time = |name| duration(config, name).unwrap_or_default();
         let count = |name| number(config, name).unwrap_or(1);
+
         Self {
             is_enabled: config.own_value("auto.balance.enable") == Value::Boolean(true),
             delay: time("auto.balance.delay.ms"),
@@ -113,7 +114,7 @@ impl BalanceSettings {
     }
 }
 
-/// `None` for a negative number.
+/// The value of a numeric property. `None` if it is negative.
 fn number(config: &ServerConfig, name: &str) -> Option<u64> {
     u64::try_from(config.own_value(name).as_i64()?).ok()
 }

@@ -24,8 +24,8 @@ pub fn partition_budget_feature(config: &ServerConfig) -> Option<(&'static str, 
     Some((PARTITION_BUDGET_FEATURE, FeatureRange { min: 0, max }))
 }
 
-/// The bytes that the topics of `image` take on the broker with this `config`, and those that they may take. `None` if
-/// its memory has no limit. Looks at every topic.
+/// The bytes that the topics of `image` take on the broker with this `config`, and the bytes that they may take. `None`
+/// if its memory has no limit. Looks at every topic.
 #[must_use]
 pub fn partition_budget_use(config: &ServerConfig, image: &Image) -> Option<(usize, usize)> {
     let budget_bytes = own_budget_mib(config)? << 20;
@@ -44,7 +44,7 @@ fn own_budget_mib(config: &ServerConfig) -> Option<usize> {
 /// What the active controller knows about the memory that topics take.
 #[derive(Debug)]
 pub(crate) struct PartitionBudget {
-    /// That of the decided image.
+    /// The footprint of the decided image.
     pub(crate) footprint: Footprint,
     warned_at: Option<Duration>,
 }
@@ -88,7 +88,7 @@ pub(crate) struct Headroom<'a> {
     image: &'a Image,
     /// The nodes with a memory limit.
     budgets_mib: Vec<(Node, usize)>,
-    /// Includes what the request has taken so far, even if it only validates.
+    /// The footprint, including what the request has taken so far, even if it only validates.
     footprint: Footprint,
     warned_at: &'a mut Option<Duration>,
     now: Duration,
@@ -113,21 +113,16 @@ impl Headroom<'_> {
             Node::Broker(id) => after.broker_bytes(id),
             Node::Controller(_) => after.metadata_bytes(),
         };
-        let Some((node, mib)) = self
-            .budgets_mib
-            .iter()
-            .copied()
-            .find(|(node, mib)| needed_bytes(*node) > mib << 20)
-        else {
+        let mut budgets = self.budgets_mib.iter().copied();
+        let Some((node, mib)) = budgets.find(|(node, mib)| needed_bytes(*node) > mib << 20) else {
             return Ok(());
         };
 
         let message = self.explanation(node, mib);
-
-        if self
+        let is_warning_due = self
             .warned_at
-            .is_none_or(|at| self.now >= at + WARNING_INTERVAL)
-        {
+            .is_none_or(|at| self.now >= at + WARNING_INTERVAL);
+        if is_warning_due {
             *self.warned_at = Some(self.now);
             tracing::warn!(
                 needed_bytes = needed_bytes(node),

@@ -31,11 +31,11 @@ pub(crate) enum Election {
 /// The replica that becomes or remains the leader.
 #[derive(Clone, Copy)]
 enum ElectionResult {
-    /// It has every committed record.
+    /// The replica has every committed record.
     Clean(BrokerId),
-    /// It may lack committed records, which are then lost.
+    /// The replica may lack committed records, which are then lost.
     Unclean(BrokerId),
-    Nobody,
+    NoLeader,
 }
 
 /// The intended change of a partition.
@@ -51,7 +51,7 @@ pub(crate) struct PartitionChange<'a> {
     leaving: Option<BrokerId>,
     /// A broker that can lead from now on, whatever the image says.
     returning: Option<BrokerId>,
-    /// The number of in-sync replicas below which those that leave remain eligible; `None` if that feature is off.
+    /// The number of in-sync replicas below which leaving replicas remain eligible. `None` if that feature is off.
     min_isr: Option<usize>,
     recovery_state: LeaderRecoveryState,
     /// A broker that may have lost records.
@@ -64,7 +64,7 @@ pub(crate) struct PartitionChange<'a> {
     /// The new eligible replicas outside the ISR.
     target_eligible: Vec<BrokerId>,
     target: Assignment,
-    /// A replica and the log directory that holds it, if this is news.
+    /// A replica and the log directory that holds it, if the change records that.
     placed: Option<(BrokerId, DirectoryId)>,
 }
 
@@ -112,7 +112,7 @@ impl<'a> PartitionChange<'a> {
         self
     }
 
-    /// Lets an unclean election choose the first of these replicas that can lead. Without this, it elects nobody if
+    /// Lets an unclean election choose the first of these replicas that can lead. Without this, it elects no leader if
     /// there are logs to compare.
     pub(crate) fn by_logs(mut self, ranking: Vec<BrokerId>) -> Self {
         self.ranking = Some(ranking);
@@ -200,7 +200,7 @@ impl<'a> PartitionChange<'a> {
         let elected = self.elected();
         let leader = match elected {
             ElectionResult::Clean(leader) | ElectionResult::Unclean(leader) => Some(leader),
-            ElectionResult::Nobody => None,
+            ElectionResult::NoLeader => None,
         };
         if leader != before.leader {
             record.leader = leader_code(leader);
@@ -216,7 +216,7 @@ impl<'a> PartitionChange<'a> {
                 self.target_eligible.clear();
                 self.recovery_state = LeaderRecoveryState::Recovering;
             }
-            ElectionResult::Clean(_) | ElectionResult::Nobody => {}
+            ElectionResult::Clean(_) | ElectionResult::NoLeader => {}
         }
 
         // Without the feature, eligible replicas only remain from before a downgrade. They are needed while the ISR is
@@ -226,12 +226,8 @@ impl<'a> PartitionChange<'a> {
         }
 
         // If a replica is removed, the leader epoch must change, so that this replica does not continue as one.
-        if record.leader == LEADER_UNCHANGED
-            && !before
-                .replicas
-                .iter()
-                .all(|id| self.target.replicas.contains(id))
-        {
+        let is_kept = |id: &BrokerId| self.target.replicas.contains(id);
+        if record.leader == LEADER_UNCHANGED && !before.replicas.iter().all(is_kept) {
             record.leader = leader_code(before.leader);
         }
 
@@ -254,6 +250,7 @@ impl<'a> PartitionChange<'a> {
         record.replicas = changed(&self.target.replicas, &before.replicas);
         record.adding_replicas = changed(&self.target.adding, &before.adding_replicas);
         record.removing_replicas = changed(&self.target.removing, &before.removing_replicas);
+
         (record != unchanged).then_some(record)
     }
 
@@ -337,7 +334,8 @@ impl<'a> PartitionChange<'a> {
         if self.min_isr.is_some() && last.is_empty() {
             // The leader may have been lost before an upgrade, which Kafka ignores. The last replica with all records
             // replaces it then; otherwise the partition would stay offline.
-            last.extend(before.leader.or(self.damaged.filter(|_| is_lost)));
+            let last_complete = if is_lost { self.damaged } else { None };
+            last.extend(before.leader.or(last_complete));
         }
 
         let Some(emptied) = self.emptied.filter(|id| last.contains(id)) else {
@@ -359,9 +357,12 @@ impl<'a> PartitionChange<'a> {
     }
 
     fn elected(&self) -> ElectionResult {
-        let has_all_records = |id: &BrokerId| match self.target_isr.is_empty() {
-            true => self.target_eligible.contains(id),
-            false => self.target_isr.contains(id),
+        let has_all_records = |id: &BrokerId| {
+            if self.target_isr.is_empty() {
+                self.target_eligible.contains(id)
+            } else {
+                self.target_isr.contains(id)
+            }
         };
         let can_lead = |id: &BrokerId| has_all_records(id) && self.may_lead(*id);
 
@@ -370,11 +371,11 @@ impl<'a> PartitionChange<'a> {
             .first()
             .filter(|id| self.election == Election::Preferred && can_lead(id));
         let stays = self.partition.leader.filter(can_lead);
-        if let Some(leader) = preferred
+        let clean = preferred
             .copied()
             .or(stays)
-            .or_else(|| replicas.iter().copied().find(can_lead))
-        {
+            .or_else(|| replicas.iter().copied().find(can_lead));
+        if let Some(leader) = clean {
             return ElectionResult::Clean(leader);
         }
 
@@ -385,7 +386,7 @@ impl<'a> PartitionChange<'a> {
             None => self.unclean_candidates().find(|id| self.may_lead(*id)),
         };
 
-        unclean.map_or(ElectionResult::Nobody, ElectionResult::Unclean)
+        unclean.map_or(ElectionResult::NoLeader, ElectionResult::Unclean)
     }
 
     /// Whether no replica is known to have every committed record.
@@ -393,8 +394,8 @@ impl<'a> PartitionChange<'a> {
         self.remaining_isr().is_empty() && self.target_eligible.is_empty()
     }
 
-    /// Whether a replica may be elected that may lack records. Unless that is asked for, it takes the return of those
-    /// that had the most: of the last leader, or after a rebuild of all replicas that have kept their disks.
+    /// Whether a replica may be elected that may lack records. Unless that is asked for, the replicas with the most
+    /// records must have returned: the last leader, or after a rebuild all replicas that have kept their disks.
     pub(crate) fn allows_unclean_election(&self) -> bool {
         let image = self.context.image;
         let last = &self.partition.last_known_elr;
@@ -407,6 +408,7 @@ impl<'a> PartitionChange<'a> {
         let is_ready = |id: &BrokerId| {
             self.may_lead(*id) && (last.len() == 1 || image.broker(*id).is_some_and(reports_logs))
         };
+
         self.accepts_any_replica()
             || (self.has_no_complete_replica()
                 && (last.len() == 1 || is_first)
@@ -414,8 +416,8 @@ impl<'a> PartitionChange<'a> {
                 && awaited.all(is_ready))
     }
 
-    /// Whether the election goes on without the replicas that had the most. After a rebuild, all of them are only
-    /// starting, so `unclean.leader.election.enable` is not enough.
+    /// Whether the election goes on without the replicas that had the most records. After a rebuild, all of them are
+    /// only starting, so `unclean.leader.election.enable` is not enough.
     pub(crate) fn accepts_any_replica(&self) -> bool {
         self.election == Election::Unclean
             && (self.is_requested || !self.context.image.awaits_first_election(self.partition))

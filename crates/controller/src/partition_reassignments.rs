@@ -41,6 +41,7 @@ pub(crate) fn alter_partition_reassignments(
                 .replicas
                 .as_ref()
                 .map(|ids| ids.iter().copied().map(BrokerId).collect::<Vec<_>>());
+
             let outcome = find(context, &topic.name, index)
                 .and_then(|(topic, partition)| match target {
                     Some(target) => {
@@ -96,7 +97,6 @@ fn find<'a>(
             quoted_topic(name)
         ))
     })?;
-
     let partition = topic
         .partition(index)
         .ok_or_else(|| unknown(format!("Unable to find partition {name}:{index}.")))?;

@@ -24,11 +24,8 @@ pub(crate) fn allocate_producer_ids(
         })
     };
 
-    if let Err(error) = check_epoch(
-        context.image,
-        BrokerId(request.broker_id),
-        request.broker_epoch,
-    ) {
+    let broker = BrokerId(request.broker_id);
+    if let Err(error) = check_epoch(context.image, broker, request.broker_epoch) {
         return refuse(error);
     }
 
@@ -58,20 +55,19 @@ pub(crate) fn allocate_producer_ids(
 /// jump takes a small share of what is left, and the first stays below 2^53, which JavaScript can count to.
 pub(crate) fn jump_record(context: &Context<'_>) -> Option<MetadataRecord> {
     let next = context.image.next_producer_id();
-    let least = Some((i64::MAX - next) >> 12).filter(|least| *least > 0)?;
-    let next_producer_id = next
-        + least
-        + context
-            .randomness
-            .below(least.cast_unsigned())
-            .cast_signed();
+    let least = (i64::MAX - next) >> 12;
+    if least <= 0 {
+        return None;
+    }
 
-    Some(
-        ProducerIdsRecord {
-            broker_id: -1,
-            broker_epoch: -1,
-            next_producer_id,
-        }
-        .into(),
-    )
+    let extra = context
+        .randomness
+        .below(least.cast_unsigned())
+        .cast_signed();
+    let record = ProducerIdsRecord {
+        broker_id: -1,
+        broker_epoch: -1,
+        next_producer_id: next + least + extra,
+    };
+    Some(record.into())
 }

@@ -33,6 +33,7 @@ pub(crate) fn alter_quotas(
             .iter()
             .map(|part| (part.entity_type.clone(), part.entity_name.clone()));
         let entity: QuotaEntity = parts.collect::<BTreeMap<_, _>>().into_iter().collect();
+
         let keys: BTreeSet<_> = entry.ops.iter().map(|change| &change.key).collect();
         let outcome = if keys.len() < entry.ops.len() || decided.contains_key(&entity) {
             Err(duplicate(&entity))
@@ -46,9 +47,9 @@ pub(crate) fn alter_quotas(
     }
 
     if decided.values().flatten().map(Vec::len).sum::<usize>() > RECORDS_MAX {
-        decided
-            .values_mut()
-            .for_each(|it| *it = Err(ApiError::new(ErrorCode::PolicyViolation, TOO_MANY_RECORDS)));
+        for outcome in decided.values_mut() {
+            *outcome = Err(ApiError::new(ErrorCode::PolicyViolation, TOO_MANY_RECORDS));
+        }
     }
 
     let mut records = Vec::new();
@@ -136,25 +137,24 @@ pub(crate) fn changes(
 ) -> Result<Vec<MetadataRecord>, ApiError> {
     let mut records = Vec::new();
     for OpData { key, value, remove } in asked {
-        let limit = (!remove)
-            .then(|| check_limit(entity, key, *value))
-            .transpose()?;
+        let limit = if *remove {
+            None
+        } else {
+            Some(check_limit(entity, key, *value)?)
+        };
+
         if limit != context.image.accounts().quota(entity, key) {
             let part = |(entity_type, entity_name)| client_quota_record::EntityData {
                 entity_type,
                 entity_name,
             };
-            let entity = entity.iter().cloned().map(part).collect();
-            let value = limit.unwrap_or_default();
-            records.push(
-                ClientQuotaRecord {
-                    entity,
-                    key: key.clone(),
-                    value,
-                    remove: *remove,
-                }
-                .into(),
-            );
+            let record = ClientQuotaRecord {
+                entity: entity.iter().cloned().map(part).collect(),
+                key: key.clone(),
+                value: limit.unwrap_or_default(),
+                remove: *remove,
+            };
+            records.push(record.into());
         }
     }
 

@@ -30,6 +30,7 @@ pub(crate) fn check(context: &Context<'_>) -> Result<(), ApiError> {
     let Some(node) = earlier_node(context, READABLE_RECORDS.0, SECURITY) else {
         return Ok(());
     };
+
     let message = format!("The metadata cannot contain ACLs, users or quotas yet: {node} {REMEDY}");
     Err(ApiError::new(ErrorCode::UnsupportedVersion, message))
 }

@@ -17,18 +17,19 @@ use crate::mirrors;
 
 /// The beginning of 2026, from which the time counts.
 const TIME_ORIGIN_MS: i64 = 1_767_225_600_000;
-/// A clock that is wrong must not use up the epochs, which have 31 bits and count seconds.
+/// The highest time that counts. A wrong clock must not use up the epochs, which have 31 bits and count seconds.
 const TIME_MAX_MS: i64 = 1000 << 30;
 const EPOCH_MARGIN: i32 = 1_000_000;
-/// Epochs count seconds, so two nodes that are rebuilt at once would take the same one. Replicas with different records
-/// would then pass for equal. So the epochs are dealt out in ranges, and a rebuild begins with one of its node. The
-/// number of ranges in a round is a prime, which also tells ids like 100, 200 and 300 apart.
+/// The number of ranges in a round of epochs. Epochs count seconds, so two nodes that are rebuilt at once would take
+/// the same one. Replicas with different records would then be mistaken for equal. So the epochs are dealt out in
+/// ranges, and a rebuild begins with a range of its node. The number is a prime, so that ids like 100, 200 and 300 get
+/// different ranges.
 const EPOCH_RANGES: i64 = 7;
-/// Room for the elections of a second quorum until it is noticed. A longer round would let a rebuild begin below one
-/// that has preceded it by minutes.
+/// The number of epochs in a range: room for the elections of a second quorum until it is noticed. A longer round would
+/// let a rebuild begin below one that has preceded it by minutes.
 const EPOCHS_PER_RANGE: i64 = 10;
 const OFFSET_MARGIN: i64 = 1_000_000_000;
-/// Each entry of the metadata may allocate a block of so many producer ids.
+/// The number of producer ids that each entry of the metadata may allocate.
 const PRODUCER_IDS_PER_ENTRY: i64 = 1000;
 
 /// Why metadata cannot be rebuilt.
@@ -74,9 +75,10 @@ pub fn rebuilt_image(stale: &Image, options: RebuildOptions) -> Result<Image, Re
     let since_origin = |time_ms: i64| time_ms.saturating_sub(TIME_ORIGIN_MS).clamp(0, TIME_MAX_MS);
     let time_ms = since_origin(now_ms);
 
-    // After an earlier rebuild, the numbers are ahead of the time. Only the age then tells two later ones apart.
+    // After an earlier rebuild, the numbers are ahead of the time. Only the age then separates two later rebuilds.
     let age_ms = (time_ms - since_origin(changed_at_ms)).max(0);
     let jump = |known: i64, margin: i64, least: i64| Some(known.checked_add(margin)?.max(least));
+
     let epochs = stale
         .partitions()
         .flat_map(|(.., it)| [it.leader_epoch.0, it.partition_epoch.0]);
@@ -87,10 +89,10 @@ pub fn rebuilt_image(stale: &Image, options: RebuildOptions) -> Result<Image, Re
         time_ms / 1000,
     );
     let epoch = epoch.map(|least| next_range_start(least, node_id));
-
     let epoch = epoch
         .and_then(|epoch| i32::try_from(epoch).ok())
         .filter(|epoch| *epoch < i32::MAX - EPOCH_MARGIN);
+
     let offset = jump(
         stale.metadata_offset().max(stale.next_broker_epoch()),
         OFFSET_MARGIN + age_ms,
@@ -103,6 +105,7 @@ pub fn rebuilt_image(stale: &Image, options: RebuildOptions) -> Result<Image, Re
         producer_id_margin,
         time_ms * PRODUCER_IDS_PER_ENTRY,
     );
+
     let (Some(leader_epoch), Some(offset), Some(next_producer_id)) =
         (epoch.map(LeaderEpoch), offset, next_producer_id)
     else {
@@ -113,7 +116,8 @@ pub fn rebuilt_image(stale: &Image, options: RebuildOptions) -> Result<Image, Re
     for record in &mut records {
         match record {
             MetadataRecord::RegisterBroker(broker) => {
-                (broker.fenced, broker.in_controlled_shutdown) = (true, false)
+                broker.fenced = true;
+                broker.in_controlled_shutdown = false;
             }
             MetadataRecord::Partition(partition) => await_first_election(partition, leader_epoch),
             _ => {}
@@ -135,6 +139,7 @@ pub fn rebuilt_image(stale: &Image, options: RebuildOptions) -> Result<Image, Re
         .find(|id| stale.broker(BrokerId(*id)).is_none())
         .ok_or(RebuildError::Exhausted)?;
     let broker_epoch = offset - 1;
+
     let origin = stale.founding().map_or(Uuid::ZERO, Founding::origin);
     records.extend([
         RegisterBrokerRecord {
@@ -174,7 +179,7 @@ fn next_range_start(least: i64, node_id: i32) -> i64 {
     least + (start_in_round - least).rem_euclid(EPOCH_RANGES * EPOCHS_PER_RANGE)
 }
 
-/// Leaves it to the logs of its replicas who leads a partition.
+/// Makes a partition wait for an election in which the logs of its replicas decide who leads.
 pub(crate) fn await_first_election(partition: &mut PartitionRecord, epoch: LeaderEpoch) {
     partition.leader = -1;
     partition.leader_epoch = epoch.0;

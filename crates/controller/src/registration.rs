@@ -118,11 +118,9 @@ fn try_register(
     check_directories(context.image, request)?;
     check_features(context.image, request)?;
     tiering::check_registration(context.image, request)?;
-
     let endpoints = endpoints(request)?;
 
     let mut records = Vec::new();
-
     let mut record = RegisterBrokerRecord {
         broker_id: id.0,
         is_migrating_zk_broker: false,
@@ -185,19 +183,16 @@ fn check_directories(image: &Image, request: &BrokerRegistrationRequest) -> Resu
     if directories.iter().any(|directory| directory.is_reserved()) {
         return refuse("Reserved directory ID in request".to_owned());
     }
-
     if directories.iter().collect::<BTreeSet<_>>().len() != directories.len() {
         return refuse("Duplicate directory ID in request".to_owned());
     }
 
-    for broker in image
+    let others = image
         .brokers()
-        .filter(|broker| broker.id.0 != request.broker_id)
-    {
-        if let Some(taken) = directories
-            .iter()
-            .find(|directory| broker.log_directories.contains(directory))
-        {
+        .filter(|broker| broker.id.0 != request.broker_id);
+    for broker in others {
+        let is_taken = |directory: &&DirectoryId| broker.log_directories.contains(directory);
+        if let Some(taken) = directories.iter().find(is_taken) {
             return refuse(format!(
                 "Broker {} is already registered with directory {taken}",
                 broker.id
@@ -241,10 +236,10 @@ fn check_features(image: &Image, request: &BrokerRegistrationRequest) -> Result<
     }
 
     // Features that are not finalized are at level 0, which a broker may no longer support.
-    for (name, range) in supported
+    let unfinalized = supported
         .iter()
-        .filter(|(name, _)| image.feature_level(name).is_none())
-    {
+        .filter(|(name, _)| image.feature_level(name).is_none());
+    for (name, range) in unfinalized {
         if !range.contains(0) && *name != features::METADATA_VERSION {
             return Err(unsupported(name, 0, *range));
         }
@@ -309,8 +304,8 @@ pub(crate) fn fence(context: &Context<'_>, broker: BrokerId) -> Vec<MetadataReco
     records
 }
 
-/// Fences the broker with the oldest heartbeat if its session has expired. The response tells
-/// whether there was such a session.
+/// Fences the broker with the oldest heartbeat if its session has expired. The response says whether there was such a
+/// session.
 pub(crate) fn fence_expired(
     context: &Context<'_>,
     sessions: &mut Sessions,
@@ -356,13 +351,11 @@ pub(crate) fn unregister_broker(
     };
 
     let mut records = broker_leaves(context, broker);
-    records.push(
-        UnregisterBrokerRecord {
-            broker_id: broker.0,
-            broker_epoch: registered.epoch.0,
-        }
-        .into(),
-    );
+    let record = UnregisterBrokerRecord {
+        broker_id: broker.0,
+        broker_epoch: registered.epoch.0,
+    };
+    records.push(record.into());
 
     sessions.end(broker);
     Decision {

@@ -13,11 +13,11 @@ use dohle_seams::{Randomness, RandomnessExt};
 /// A broker that can host new replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
-    /// Its id.
+    /// The id of the broker.
     pub id: BrokerId,
-    /// Its rack. All brokers without one count as one rack.
+    /// The rack of the broker. All brokers without one count as one rack.
     pub rack: Option<String>,
-    /// Whether it is not alive, and so cannot lead.
+    /// Whether the broker is not alive, and so cannot lead.
     pub fenced: bool,
 }
 
@@ -82,13 +82,12 @@ pub fn place(
     let mut racks: BTreeMap<Option<&str>, Rack> = BTreeMap::new();
     for candidate in candidates {
         let rack = racks.entry(candidate.rack.as_deref()).or_default();
-        if candidate.fenced {
+        let ring = if candidate.fenced {
             &mut rack.fenced
         } else {
             &mut rack.live
-        }
-        .brokers
-        .push(candidate.id);
+        };
+        ring.brokers.push(candidate.id);
     }
 
     let mut stripes = Stripes {
@@ -115,10 +114,11 @@ struct Ring {
 }
 
 impl Ring {
-    fn take(&mut self) -> Option<BrokerId> {
+    fn next_broker(&mut self) -> Option<BrokerId> {
         if self.taken == self.brokers.len() {
             return None;
         }
+
         let broker = self.brokers[(self.start + self.taken) % self.brokers.len()];
         self.taken += 1;
         Some(broker)
@@ -175,14 +175,11 @@ impl Stripes {
 
         let count = self.racks.len();
         let order: Vec<usize> = (0..count).map(|step| (self.first + step) % count).collect();
-        let leading = |stripes: &mut Self| {
-            order
-                .iter()
-                .copied()
-                .find_map(|rack| Some((rack, stripes.racks[rack].live.take()?)))
-        };
-
-        let (leading_rack, leader) = leading(self).expect("there is a live broker");
+        let (leading_rack, leader) = order
+            .iter()
+            .copied()
+            .find_map(|rack| Some((rack, self.racks[rack].live.next_broker()?)))
+            .expect("there is a live broker");
         let mut replicas = vec![leader];
 
         // The leader's rack has already contributed to the first round.
@@ -197,7 +194,11 @@ impl Stripes {
             }
 
             let rack = &mut self.racks[rack];
-            replicas.extend(rack.live.take().or_else(|| rack.fenced.take()));
+            replicas.extend(
+                rack.live
+                    .next_broker()
+                    .or_else(|| rack.fenced.next_broker()),
+            );
         }
 
         self.rings().for_each(Ring::pass_on);

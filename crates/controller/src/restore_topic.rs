@@ -43,11 +43,8 @@ fn try_restore(
     headroom: &mut Headroom<'_>,
 ) -> Result<Vec<MetadataRecord>, ApiError> {
     let refuse = |message: String| Err(ApiError::new(ErrorCode::InvalidRequest, message));
-    let Some((founding, rebuild)) = context
-        .image
-        .founding()
-        .and_then(|it| Some((it, it.rebuild()?)))
-    else {
+    let founding = context.image.founding();
+    let Some((founding, rebuild)) = founding.and_then(|it| Some((it, it.rebuild()?))) else {
         return refuse("Only a rebuilt quorum restores topics.".to_owned());
     };
 
@@ -118,6 +115,7 @@ fn assignments(
         .brokers()
         .filter(|broker| broker.is_active() && !broker.is_cordoned());
     let usable: Vec<BrokerId> = usable.map(|broker| broker.id).collect();
+
     let default = usize::try_from(context.config.default_replication_factor)
         .unwrap_or(1)
         .min(usable.len());
@@ -127,30 +125,28 @@ fn assignments(
         .map(|it| it.broker_ids.len())
         .fold(default, usize::max);
 
-    let assignments = request.partitions.iter().zip(0..).enumerate().map(
-        |(turn, (partition, partition_index))| {
-            let others = usable
-                .iter()
-                .cycle()
-                .skip(turn % usable.len().max(1))
-                .take(usable.len())
-                .map(|id| id.0);
+    let numbered = request.partitions.iter().zip(0..).enumerate();
+    let assignments = numbered.map(|(turn, (partition, partition_index))| {
+        let others = usable
+            .iter()
+            .cycle()
+            .skip(turn % usable.len().max(1))
+            .take(usable.len())
+            .map(|id| id.0)
+            .filter(|id| !partition.broker_ids.contains(id));
+        let broker_ids = partition
+            .broker_ids
+            .iter()
+            .copied()
+            .chain(others)
+            .take(factor)
+            .collect();
 
-            let others = others.filter(|id| !partition.broker_ids.contains(id));
-            let broker_ids = partition
-                .broker_ids
-                .iter()
-                .copied()
-                .chain(others)
-                .take(factor)
-                .collect();
-
-            CreatableReplicaAssignment {
-                partition_index,
-                broker_ids,
-            }
-        },
-    );
+        CreatableReplicaAssignment {
+            partition_index,
+            broker_ids,
+        }
+    });
 
     assignments.collect()
 }

@@ -17,20 +17,20 @@ use crate::decision::{Context, Decision, MIN_INSYNC_REPLICAS};
 use crate::leadership::broker_leaves;
 use crate::sessions::Sessions;
 
-/// The number of partitions that a response names.
+/// The maximum number of partitions that a response names.
 const NAMED_MAX: usize = 10;
 
-/// A node that has not asked for this long has stopped without an admission.
+/// The time without a request after which a waiting node is taken to have stopped without an admission.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// What the leader of the quorum knows about a voter that answers it, or about an observer whose node has no vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VoterContact {
-    /// Its `node.id`.
+    /// The `node.id` of the voter.
     pub id: i32,
-    /// The time since its last answer.
+    /// The time since the voter's last answer.
     pub silence: Duration,
-    /// The offset of the last entry that it has.
+    /// The offset of the last entry that the voter has.
     pub offset: i64,
 }
 
@@ -39,14 +39,15 @@ pub struct VoterContact {
 struct WaitingNode {
     /// The broker epoch and the controller's incarnation, which identify the process.
     process: (i64, Uuid),
-    /// When it first asked. Only nodes that have shown since then that they are alive can stand in for it: one that
-    /// has just been killed stays in the in-sync replicas until its session expires.
+    /// When the node first asked. Only nodes that have shown since then that they are alive can stand in for it: one
+    /// that has just been killed stays in the in-sync replicas until its session expires.
     since: Duration,
-    /// When it last asked.
+    /// When the node last asked.
     asked: Duration,
-    /// The committed offset at that time, which a voter must have to count.
+    /// The committed offset when the node first asked, which a voter must have to count.
     offset: i64,
-    /// Some of the partitions that it waits for. While one of them remains, a request does not examine all partitions.
+    /// Some of the partitions that the node waits for. While one of them remains, a request does not examine all
+    /// partitions.
     partitions: Vec<(TopicId, PartitionIndex)>,
 }
 
@@ -70,11 +71,11 @@ impl SafeStops {
         let image = context.image;
         let id = request.node_id;
         let process = (request.broker_epoch, request.controller_incarnation_id);
+
         let known = self
             .waiting
             .remove(&id)
             .filter(|node| node.process == process);
-
         let new = WaitingNode {
             process,
             since: now,
@@ -82,7 +83,6 @@ impl SafeStops {
             offset: committed_offset,
             partitions: Vec::new(),
         };
-
         let mut node = known.map_or(new, |known| WaitingNode {
             asked: now,
             ..known
@@ -108,7 +108,11 @@ impl SafeStops {
         let registration = image
             .controller(id)
             .filter(|it| it.incarnation_id == request.controller_incarnation_id);
-        let unmarked = registration.filter(|_| image.admitted_stop(id).is_none());
+        let unmarked = if image.admitted_stop(id).is_none() {
+            registration
+        } else {
+            None
+        };
 
         // Fewer than three voters could never do without one.
         let is_needed = context.voters.len() >= 3 && context.voters.contains(&id);
@@ -125,11 +129,12 @@ impl SafeStops {
         if context.voters.len() == 2
             && context.voters.contains(&id)
             && context.config.controller_quorum_auto_join_enable
+            && unmarked.is_some()
         {
             let joining = self
                 .voters
                 .iter()
-                .filter(|contact| unmarked.is_some() && !context.voters.contains(&contact.id));
+                .filter(|contact| !context.voters.contains(&contact.id));
             obstacles
                 .extend(joining.map(|contact| {
                     format!("controller {} has yet to join the voters", contact.id)
@@ -149,11 +154,10 @@ impl SafeStops {
         } else {
             StoppingProcess::Controller
         };
-        let mut records: Vec<MetadataRecord> = unmarked
-            .map(|it| admitted_stop_record(image, it, stopping))
-            .into_iter()
-            .collect();
-
+        let mut records: Vec<MetadataRecord> = Vec::new();
+        if let Some(registration) = unmarked {
+            records.push(admitted_stop_record(image, registration, stopping));
+        }
         if let Some(broker) = broker.filter(|broker| !broker.in_controlled_shutdown) {
             records.extend(shutdown_records(context, broker));
         }
@@ -198,14 +202,11 @@ impl SafeStops {
             let has_returned = |process| {
                 process == StoppingProcess::Combined && context.image.is_active(BrokerId(voter))
             };
-            if context
-                .image
-                .admitted_stop(voter)
-                .is_some_and(|process| !has_returned(process))
-                || context
-                    .image
-                    .broker(BrokerId(voter))
-                    .is_some_and(hands_over)
+
+            let admitted = context.image.admitted_stop(voter);
+            let broker = context.image.broker(BrokerId(voter));
+            if admitted.is_some_and(|process| !has_returned(process))
+                || broker.is_some_and(hands_over)
             {
                 return Some("is stopping or has not returned");
             }
@@ -258,15 +259,13 @@ struct InSyncRule<'a> {
 }
 
 impl InSyncRule<'_> {
-    /// Describes some partitions that need the broker. `found` has those of the last call, and receives those of this
-    /// one.
+    /// Describes some partitions that need the broker. `found` holds the partitions of the last call, and receives
+    /// those of this one.
     fn obstacles(&self, found: &mut Vec<(TopicId, PartitionIndex)>) -> Vec<String> {
         let earlier = found.iter().filter_map(|(id, index)| {
             let topic = self.image.topic_by_id(*id)?;
-            Some((
-                (*id, *index),
-                self.obstacle(topic, *index, topic.partition(*index)?)?,
-            ))
+            let obstacle = self.obstacle(topic, *index, topic.partition(*index)?)?;
+            Some(((*id, *index), obstacle))
         });
 
         let mut current: Vec<_> = earlier.collect();
@@ -327,9 +326,14 @@ impl InSyncRule<'_> {
                 .filter(|id| *id != self.broker)
         };
 
-        let absence = |id: BrokerId| match partition.isr.contains(&id) && self.image.is_active(id) {
-            true => (!(self.is_alive)(id)).then_some("has yet to send a heartbeat"),
-            false => Some("is out of sync"),
+        let absence = |id: BrokerId| {
+            if !partition.isr.contains(&id) || !self.image.is_active(id) {
+                Some("is out of sync")
+            } else if !(self.is_alive)(id) {
+                Some("has yet to send a heartbeat")
+            } else {
+                None
+            }
         };
         if others().filter(|id| absence(*id).is_none()).count() >= needed {
             return None;

@@ -11,11 +11,11 @@ use dohle_model::{BrokerEpoch, BrokerId};
 #[derive(Clone, Copy, Debug)]
 struct Session {
     epoch: BrokerEpoch,
-    /// The time of its last heartbeat, plus the pauses of this node since.
+    /// The time of the broker's last heartbeat, plus the pauses of this node since.
     contact: Duration,
-    /// The time of its last heartbeat.
+    /// The time of the broker's last heartbeat.
     heard: Duration,
-    /// The metadata offset that it last reported; -1 if it has not reported any.
+    /// The metadata offset that the broker last reported; -1 if it has not reported any.
     metadata_offset: i64,
     /// The offset that all other brokers must reach before this one may shut down.
     shutdown_offset: Option<i64>,

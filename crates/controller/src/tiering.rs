@@ -1,6 +1,6 @@
 //! Tiered storage (KIP-405): when a topic may use it, and what the cluster has to ensure from then on.
 //!
-//! The brokers' registrations tell whether they have a bucket, so a controller needs no setting for it.
+//! The brokers' registrations say whether they have a bucket, so a controller needs no setting for it.
 
 use std::collections::BTreeMap;
 
@@ -37,6 +37,7 @@ pub(crate) fn check_topic(
     let invalid = |message: String| ApiError::new(ErrorCode::InvalidConfig, message);
     let image = context.image;
     let defaults = &context.config.topic_defaults;
+
     if TopicConfig::resolve(defaults, overrides).remote_storage_enable && !is_tiered(image, topic) {
         if !image.brokers().any(has_bucket) {
             return Err(invalid(NO_REMOTE_STORAGE.to_owned()));
@@ -69,7 +70,7 @@ fn knows_tiering(features: &BTreeMap<String, FeatureRange>) -> bool {
         .is_some_and(|range| range.max >= TIERED_TOPICS)
 }
 
-/// Brokers that are down count, too.
+/// Describes a broker that has no bucket, with the remedy. Brokers that are down count, too.
 fn unready_broker(image: &Image) -> Option<String> {
     let broker = image.brokers().find(|broker| !has_bucket(broker))?;
     let action = if knows_tiering(&broker.features) {
@@ -85,7 +86,8 @@ fn unready_broker(image: &Image) -> Option<String> {
     ))
 }
 
-/// A controller of an earlier release would note no deletions, and admit brokers of its own release.
+/// Describes a controller that is not ready for tiered topics, with the remedy. A controller of an earlier release
+/// would note no deletions, and admit brokers of its own release.
 fn unready_controller(context: &Context<'_>) -> Option<String> {
     let registered = || {
         context
@@ -114,7 +116,7 @@ fn unready_controller(context: &Context<'_>) -> Option<String> {
     ))
 }
 
-/// Keeps a broker of an earlier release away from tiered topics. It would take their local part for the whole log.
+/// Keeps a broker of an earlier release away from tiered topics. It would mistake their local part for the whole log.
 ///
 /// # Errors
 /// UNSUPPORTED_VERSION, with the name of such a topic.
@@ -122,11 +124,11 @@ pub(crate) fn check_registration(
     image: &Image,
     request: &BrokerRegistrationRequest,
 ) -> Result<(), ApiError> {
-    if request
+    let knows_tiering = request
         .features
         .iter()
-        .any(|it| it.name == READABLE_RECORDS.0 && it.max_supported_version >= TIERED_TOPICS)
-    {
+        .any(|it| it.name == READABLE_RECORDS.0 && it.max_supported_version >= TIERED_TOPICS);
+    if knows_tiering {
         return Ok(());
     }
 

@@ -19,16 +19,16 @@ use crate::own_settings::duration;
 use crate::partition_change::PartitionChange;
 use crate::sessions::Sessions;
 
-/// An election that nobody has asked for during this time begins its wait anew.
+/// The time without a request for an election after which its wait starts again.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(10);
 
 /// What a replica has. A greater value is a better leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum ReplicaLog {
-    /// Its broker cannot read the log.
+    /// The replica's broker cannot read the log.
     Offline,
     Empty,
-    /// Its broker runs an earlier release, or has not reported in time.
+    /// The replica's broker runs an earlier release, or has not reported in time.
     Unknown,
     Records {
         last_epoch: i32,
@@ -141,7 +141,7 @@ impl ReplicaLogs {
             .map(|(id, log)| (id, log.unwrap_or(ReplicaLog::Unknown)))
             .collect();
 
-        // The last leader had the most, so only its own report can show that another log is better.
+        // The last leader had the most records, so only its own report can show that another log is better.
         let last = ranked
             .iter()
             .find(|(id, _)| change.last_known_leader() == Some(*id))
@@ -155,7 +155,6 @@ impl ReplicaLogs {
             .filter(|(_, log)| *log == ReplicaLog::Unknown)
             .map(|(id, _)| id);
         ranked.retain(|(_, log)| *log != ReplicaLog::Offline);
-
         ranked.sort_by_key(|(id, log)| {
             (
                 presumed_best != Some(*id),
@@ -187,7 +186,6 @@ impl ReplicaLogs {
             .get(&broker.id)
             .copied()
             .unwrap_or(self.activated);
-
         let interval = Duration::from_millis(
             context
                 .config
@@ -203,7 +201,7 @@ impl ReplicaLogs {
                 || sessions.is_valid(broker.id, broker.epoch, now))
     }
 
-    /// `None` while its report is due.
+    /// The log of a replica as its broker has reported it. `None` while the report is due.
     fn log_of(
         &self,
         broker: &BrokerImage,
@@ -241,14 +239,13 @@ impl ReplicaLogs {
             .remove(&key)
             .filter(is_current)
             .map_or(now, |wait| wait.since);
-        self.waits.insert(
-            key,
-            Wait {
-                leader_epoch,
-                since,
-                last_attempt: now,
-            },
-        );
+
+        let wait = Wait {
+            leader_epoch,
+            since,
+            last_attempt: now,
+        };
+        self.waits.insert(key, wait);
 
         now - since < duration(context.config, "unclean.election.wait.ms").unwrap_or_default()
     }

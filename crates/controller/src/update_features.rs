@@ -31,12 +31,12 @@ const OFF: FeatureRange = FeatureRange { min: 0, max: 0 };
 /// Whether the voters of the metadata quorum can change (KIP-853).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QuorumKind {
-    /// They are fixed: `kraft.version` is 0.
+    /// The voters are fixed: `kraft.version` is 0.
     Static {
         /// A voter whose directory id the leader has not learned yet, without which the quorum cannot become dynamic.
         unidentified_voter: Option<i32>,
     },
-    /// They can be added and removed: `kraft.version` is 1.
+    /// Voters can be added and removed: `kraft.version` is 1.
     Dynamic,
 }
 
@@ -54,12 +54,12 @@ pub(crate) fn update_features(
         .iter()
         .map(|update| (update.feature.as_str(), update))
         .collect();
-    let mut records = Vec::new();
 
-    if updates
+    let mut records = Vec::new();
+    let enables_eligible_replicas = updates
         .get(ELIGIBLE_LEADER_REPLICAS)
-        .is_some_and(|update| update.max_version_level > 0)
-    {
+        .is_some_and(|update| update.max_version_level > 0);
+    if enables_eligible_replicas {
         records.extend(common_min_isr(context.image, file));
     }
 
@@ -70,24 +70,18 @@ pub(crate) fn update_features(
     for update in updates.into_values() {
         let current = current_level(context, quorum, &update.feature);
         let checked = check_way_back(context, update, current).and_then(|()| {
-            check_update(update, current, &nodes(context, &update.feature, current))
-        });
-        let checked = checked.and_then(|record| {
+            let record = check_update(update, current, &nodes(context, &update.feature, current))?;
             check_voters_are_registered(context, update, current)?;
 
-            if let (KRAFT_VERSION, Some(_)) = (update.feature.as_str(), &record) {
+            if update.feature == KRAFT_VERSION && record.is_some() {
                 check_voters_are_identified(quorum)?;
             }
 
-            let depends = features::check_dependency(
-                &update.feature,
-                update.max_version_level,
-                metadata_version,
-            );
-
-            depends
-                .map(|()| record)
-                .map_err(|error| ApiError::new(ErrorCode::InvalidUpdateVersion, error.to_string()))
+            features::check_dependency(&update.feature, update.max_version_level, metadata_version)
+                .map_err(|error| {
+                    ApiError::new(ErrorCode::InvalidUpdateVersion, error.to_string())
+                })?;
+            Ok(record)
         });
 
         match checked {
@@ -167,7 +161,8 @@ fn level_of_first_release(feature: &str) -> i16 {
         .map_or(0, |(_, level)| *level)
 }
 
-/// A voter without a registration may run any release, so it cannot be relied on for more than the cluster has already.
+/// Refuses a new level while a voter has no registration. Such a voter may run any release, so it cannot be relied on
+/// for more than the cluster has already.
 fn check_voters_are_registered(
     context: &Context<'_>,
     update: &FeatureUpdateKey,
@@ -191,7 +186,8 @@ fn check_voters_are_registered(
     Err(ApiError::new(ErrorCode::InvalidUpdateVersion, message))
 }
 
-/// An adopted voter registers the ranges of the Apache Kafka to which it can return.
+/// Refuses a level that would end a voter's way back. An adopted voter registers the ranges of the Apache Kafka to
+/// which it can return.
 fn check_way_back(
     context: &Context<'_>,
     update: &FeatureUpdateKey,
@@ -211,12 +207,11 @@ fn check_way_back(
                 .is_none_or(|range| range.max < level)
     };
 
-    let Some(voter) = context
+    let mut voters = context
         .voters
         .iter()
-        .filter_map(|id| context.image.controller(*id))
-        .find(holds_back)
-    else {
+        .filter_map(|id| context.image.controller(*id));
+    let Some(voter) = voters.find(holds_back) else {
         return Ok(());
     };
 
@@ -252,7 +247,7 @@ fn check_voters_are_identified(quorum: QuorumKind) -> Result<(), ApiError> {
     };
 
     let message = format!(
-        "Invalid upgrade of {KRAFT_VERSION} to 1 because voter {voter} has not told its directory id. All voters must be running."
+        "Invalid upgrade of {KRAFT_VERSION} to 1 because voter {voter} has not reported its directory id. All voters must be running."
     );
     Err(ApiError::new(ErrorCode::InvalidUpdateVersion, message))
 }
@@ -279,6 +274,7 @@ fn nodes(context: &Context<'_>, feature: &str, current: i16) -> Vec<(String, Fea
     let range_in = |supported: &BTreeMap<String, FeatureRange>| {
         supported.get(feature).copied().unwrap_or(unlisted)
     };
+
     let brokers = context
         .image
         .brokers()

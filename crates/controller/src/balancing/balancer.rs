@@ -1,7 +1,7 @@
 //! Decides when replicas move, and hands the moves of a plan to the controller a few at a time.
 //!
 //! Three rules prevent oscillation. An imbalance must last before it counts. A plan aims at half of the imbalance that
-//! starts one. And an imbalance does not move a partition that anybody has moved within the cooldown.
+//! starts one. And an imbalance does not move a partition that has been moved within the cooldown.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -23,11 +23,11 @@ use super::{Move, PartitionKey, copying, find, heads_for, is_exempt, is_open, na
 use crate::own_settings::BalanceSettings;
 use crate::partition_reassignments::is_in_progress;
 
-/// The number of moves in a step, most of which only change a leader.
+/// The maximum number of moves in a step. Most of them only change a leader.
 const STEP_MAX: usize = 100;
 /// How many waiting moves are stored for the console. Each is stored and later removed, and a step reads them all.
 const SHOWN_MAX: usize = 1000;
-/// The time before a plan is tried again that has left something undone.
+/// The delay before planning again, after a plan that has left something undone.
 const RETRY: Duration = Duration::from_secs(60);
 /// How often the log reports the progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
@@ -39,7 +39,7 @@ pub struct Balancer {
     history: History,
     /// Whether the plan for a new broker has been interrupted by that for an absent one, or has left moves for later.
     has_unfilled_broker: bool,
-    /// `None` while another controller is active.
+    /// The state of the active controller. `None` while another controller is active.
     active: Option<ActiveState>,
 }
 
@@ -54,7 +54,7 @@ struct ActiveState {
     total: usize,
     /// The replicas that the last step has asked for.
     requested: BTreeMap<PartitionKey, Vec<BrokerId>>,
-    /// The moves that it has cancelled.
+    /// The moves that the last step has cancelled.
     cancelled: BTreeMap<PartitionKey, Move>,
     /// The moves that were in progress at the last check.
     moving: BTreeSet<PartitionKey>,
@@ -87,9 +87,12 @@ impl Balancer {
     /// Uses other settings from the next check on. A plan in progress goes on with them, unless balancing is turned
     /// off.
     pub fn follow_settings(&mut self, settings: BalanceSettings) {
-        if let Some(state) = self.active.as_mut().filter(|_| !settings.is_enabled) {
+        if !settings.is_enabled
+            && let Some(state) = &mut self.active
+        {
             state.queue = None;
         }
+
         self.settings = settings;
     }
 
@@ -116,7 +119,7 @@ impl Balancer {
             .moved
             .retain(|_, (_, at)| now < *at + self.settings.cooldown);
 
-        // The active controller takes care of them. If it does not finish, the run is in the metadata.
+        // The active controller plans for the new brokers. If it does not finish, the run is in the metadata.
         if run.trigger == Some(Trigger::NewBroker) {
             self.history.forget_new_brokers();
         }
@@ -132,12 +135,12 @@ impl Balancer {
     ) -> Option<BalanceStep> {
         let run = image.balance_run();
         let mut state = self.follow(image, &run, now);
+
         state.arrivals.extend(
             run.moves
                 .iter()
                 .flat_map(|(key, own)| own.added().map(move |id| ((*key, id), now))),
         );
-
         state
             .arrivals
             .retain(|(_, id), copied_at| reports.predates(*id, *copied_at));
@@ -151,11 +154,15 @@ impl Balancer {
         };
         let remaining = run.moves.keys().filter(|key| !is_over(key)).count();
         let in_progress = copying(image, &run).count();
-
         let hopeless = copying(image, &run)
             .filter(|(key, own)| self.is_hopeless(image, reports, **key, own, now));
+        let trigger = if self.settings.is_enabled {
+            run.trigger
+        } else {
+            None
+        };
         let mut step = BalanceStep {
-            trigger: run.trigger.filter(|_| self.settings.is_enabled),
+            trigger,
             cancelled: hopeless.map(|(key, _)| *key).collect(),
             moves_max: self.settings.moves_max,
             throttled_rate: self.settings.throttled_rate,
@@ -198,6 +205,7 @@ impl Balancer {
         let is_used = !self.history.foreign_moves.is_empty()
             || !image.client_metrics(JOURNAL_SUBSCRIPTION).is_empty();
         let are_rates_free = remaining == 0 && !is_used && !state.pauses.expects_user(now);
+
         step.removes_rates = is_idle && are_rates_free && !run.rates.is_empty();
 
         if in_progress > 0 && now >= state.next_progress {
@@ -212,18 +220,17 @@ impl Balancer {
             );
         }
 
+        // The next check needs these to distinguish the effects of this step from the changes of users.
         state.cancelled = step
             .cancelled
             .iter()
             .map(|key| (*key, run.moves[key].clone()))
             .collect();
-
         state.requested = step
             .started
             .iter()
             .map(|(key, own)| (*key, own.to.clone()))
             .collect();
-
         state.moving = run
             .moves
             .keys()
@@ -245,6 +252,7 @@ impl Balancer {
         let has_work = has_moves || step.removes_rates || has_other_rate;
         let has_changed = remaining < run.moves.len()
             || (step.trigger, step.planned) != (run.trigger, run.planned);
+
         (has_work || has_changed || step.preview != run.preview).then_some(step)
     }
 
@@ -258,7 +266,6 @@ impl Balancer {
                 ..ActiveState::default()
             };
             state.pauses.note_change(&self.settings, now);
-
             state
         });
 
@@ -268,6 +275,7 @@ impl Balancer {
                 let is_known = |id| own.from.contains(id) || own.to.contains(id);
                 !is_in_progress(partition) && partition.replicas.iter().all(is_known)
             };
+
             let is_own = state
                 .requested
                 .get(&key)
@@ -277,23 +285,25 @@ impl Balancer {
         };
 
         let changes = self.history.observe(image, run, &mover, now);
+
         let settings = &self.settings;
         self.history
             .moved
             .retain(|_, (_, at)| now < *at + settings.cooldown);
 
-        if state
-            .pauses
-            .note_users(image, &self.history, &changes, settings, now)
-        {
+        let is_user_reassigning =
+            state
+                .pauses
+                .note_users(image, &self.history, &changes, settings, now);
+        if is_user_reassigning {
             state.imbalanced_since.clear();
         }
 
-        if changes
+        let is_overruled = changes
             .reassigned
             .iter()
-            .any(|key| state.moving.contains(key))
-        {
+            .any(|key| state.moving.contains(key));
+        if is_overruled {
             state.pauses.note_overruling(settings, now);
         }
 
@@ -366,12 +376,13 @@ impl Balancer {
         let has_work = run.trigger.is_some()
             || self.history.has_new_broker()
             || !self.history.away_since.is_empty();
-        let named = obstacle.filter(|_| has_work);
-        if let Some(named) = named.filter(|_| named != state.obstacle) {
+        let named = if has_work { obstacle } else { None };
+        if named != state.obstacle
+            && let Some(named) = named
+        {
             let reassigned = names(image, &self.history.foreign_moves);
             tracing::info!(obstacle = %named, ?reassigned, "automatic balancing waits");
         }
-
         state.obstacle = named;
 
         if obstacle.is_some_and(Obstacle::stops_repairs) {
@@ -392,20 +403,16 @@ impl Balancer {
         }
 
         let is_repair = step.trigger == Some(Trigger::AbsentBroker);
-        let Some(queue) = state
-            .queue
-            .as_mut()
-            .filter(|_| is_repair || obstacle.is_none())
-        else {
+        if !is_repair && obstacle.is_some() {
+            return;
+        }
+        let Some(queue) = &mut state.queue else {
             return;
         };
 
-        step.started = next_moves(
-            queue,
-            self.settings
-                .moves_max
-                .saturating_sub(copying(image, run).count()),
-        );
+        let in_progress = copying(image, run).count();
+        let copies_max = self.settings.moves_max.saturating_sub(in_progress);
+        step.started = next_moves(queue, copies_max);
 
         if is_repair && step.started.is_empty() && !queue.is_empty() {
             // Moves that only even out the cluster may take hours, and make way.
@@ -420,8 +427,8 @@ impl Balancer {
         }
     }
 
-    /// Fills the queue if there is a reason, and returns the reason. That of `run` belongs to a plan which has been
-    /// interrupted.
+    /// Fills the queue if there is a reason to plan, and returns the reason. A trigger in `run` belongs to a plan that
+    /// has been interrupted.
     fn plan(
         &mut self,
         state: &mut ActiveState,
@@ -468,7 +475,6 @@ impl Balancer {
             .keys()
             .filter(|key| cools_down(**key, false))
             .count();
-
         if cooling > 0 {
             tracing::info!(
                 partitions = cooling,
@@ -495,7 +501,6 @@ impl Balancer {
             full,
             worse_spread,
         } = Survey::new(image, reports, &state.arrivals, &absent, &stays).plan(goal);
-
         moves.sort_by_key(|(key, _)| state.deadlines.is_too_slow(*key));
 
         if !worse_spread.is_empty() {
@@ -519,7 +524,6 @@ impl Balancer {
         }
 
         let copies = moves.iter().filter(|(_, planned)| planned.copies()).count();
-
         if trigger == Trigger::NewBroker {
             // A broker reports the room on its fullest disk, and may have several.
             let mut gainers = moves.iter().flat_map(|(_, planned)| planned.added());
@@ -527,7 +531,8 @@ impl Balancer {
         }
 
         if moves.is_empty() {
-            return run.trigger.filter(|_| is_copying || state.queue.is_some());
+            let is_running = is_copying || state.queue.is_some();
+            return if is_running { run.trigger } else { None };
         }
 
         let silent = reports.missing(image);
@@ -550,8 +555,8 @@ impl Balancer {
         Some(trigger)
     }
 
-    /// The brokers whose replicas are to be replaced. The absence of half of all brokers is rather a fault of the
-    /// network, and the others could hardly take their replicas.
+    /// The brokers whose replicas are to be replaced. If half of all brokers are absent, a fault of the network is more
+    /// likely, and the others could hardly take their replicas.
     fn absent_brokers(&self, state: &ActiveState, image: &Image) -> BTreeSet<BrokerId> {
         let active = image.brokers().filter(|broker| broker.is_active()).count();
         if self.history.away_since.len() < active {
@@ -581,6 +586,7 @@ impl Balancer {
         };
         let survey = Survey::new(image, reports, &state.arrivals, &BTreeSet::new(), &stays);
         let imbalances = survey.imbalances(self.settings.imbalance_percentage);
+
         let since = |it: &Imbalance| (*it, state.imbalanced_since.get(it).copied().unwrap_or(now));
         state.imbalanced_since = imbalances.keys().map(since).collect();
 
@@ -612,7 +618,9 @@ fn next_moves(
     mut copies_max: usize,
 ) -> Vec<(PartitionKey, Move)> {
     let mut moves = Vec::new();
-    while let Some((_, next)) = queue.front().filter(|_| moves.len() < STEP_MAX) {
+    while moves.len() < STEP_MAX
+        && let Some((_, next)) = queue.front()
+    {
         let Some(left) = copies_max.checked_sub(usize::from(next.copies())) else {
             break;
         };

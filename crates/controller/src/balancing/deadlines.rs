@@ -14,7 +14,7 @@ use crate::own_settings::BalanceSettings;
 /// The moves that have taken too long.
 #[derive(Debug, Default)]
 pub(super) struct Deadlines {
-    /// The partitions whose moves were cancelled, and when. Each stays for the cooldown, and to the end of its run.
+    /// The partitions whose moves were cancelled, and when. Each is kept for the cooldown, and to the end of its run.
     cancelled: BTreeMap<PartitionKey, Duration>,
     /// The repairs in progress that have lost their throttle.
     unthrottled: BTreeSet<PartitionKey>,
@@ -29,7 +29,7 @@ impl Deadlines {
     }
 
     /// Adds the overdue moves to a step. A lost replica matters more than the throttle, so its repair goes on without
-    /// that for as long again.
+    /// the throttle for a second timeout.
     pub(super) fn enforce(
         &mut self,
         step: &mut BalanceStep,
@@ -44,14 +44,15 @@ impl Deadlines {
             .absence_max
             .map(|limit| history.away_for(limit, now))
             .unwrap_or_default();
+
         self.cancelled
             .retain(|_, at| run.trigger.is_some() || now < *at + settings.cooldown);
         self.unthrottled.retain(|key| run.moves.contains_key(key));
 
         let mut cancelled = Vec::new();
-        for (key, own) in
-            copying(image, run).filter(|(key, _)| history.has_moved_for(**key, timeout, now))
-        {
+        let overdue =
+            copying(image, run).filter(|(key, _)| history.has_moved_for(**key, timeout, now));
+        for (key, own) in overdue {
             let is_repair = own.from.iter().any(|id| lost.contains(id));
             if !is_repair || history.has_moved_for(*key, 2 * timeout, now) {
                 cancelled.push(*key);

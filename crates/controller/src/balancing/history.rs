@@ -1,6 +1,6 @@
 //! What has happened to brokers and partitions, found by comparing images. Controllers that are not active keep it,
 //! too, so that a successor knows how long a broker has been away, and what has been moved. After a restart, all times
-//! begin anew.
+//! start again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use super::journal::Journal;
 use super::{PartitionKey, heads_for, is_open, target_of};
 use crate::partition_reassignments::is_in_progress;
 
-/// Who has moved a partition. Only the active controller knows. The others assume the balancer while that has a run.
+/// Who has moved a partition. Only the active controller knows. The others assume the balancer while it has a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mover {
     Balancer,
@@ -24,7 +24,7 @@ pub(super) enum Mover {
 /// What has changed between two images.
 #[derive(Debug, Default)]
 pub(super) struct ClusterChanges {
-    /// A broker has joined, left, restarted, or has been cordoned or uncordoned.
+    /// Whether a broker has joined, left, restarted, or has been cordoned or uncordoned.
     pub(super) of_brokers: bool,
     /// The partitions that a user has reassigned.
     pub(super) reassigned: Vec<PartitionKey>,
@@ -42,14 +42,14 @@ pub(super) struct History {
     hosts: BTreeSet<BrokerId>,
     /// The brokers that were empty, and for which nothing has been planned yet. Some may not be active.
     new_brokers: BTreeSet<BrokerId>,
-    /// Since when brokers with replicas are not active.
+    /// The brokers with replicas that are not active, and since when.
     pub(super) away_since: BTreeMap<BrokerId, Duration>,
     /// The last move of each partition, within the cooldown. A user who drains or rebalances has not chosen the new
     /// replicas, so those moves count as the balancer's.
     pub(super) moved: BTreeMap<PartitionKey, (Mover, Duration)>,
     /// The reassignments of users that are in progress.
     pub(super) foreign_moves: Vec<PartitionKey>,
-    /// Since when each move in progress has had its target, whoever has started it.
+    /// The time since which each move in progress has had its target, no matter who started it.
     moving_since: BTreeMap<PartitionKey, Duration>,
     journal: Journal,
     /// Whether the balancer had a run.
@@ -85,7 +85,7 @@ impl History {
         self.new_brokers.retain(|id| !self.active.contains_key(id));
     }
 
-    /// Advances to an image. `mover` tells who has given a partition its new replicas.
+    /// Advances to an image. `mover` says who has given a partition its new replicas.
     pub(super) fn observe(
         &mut self,
         image: &Arc<Image>,
@@ -112,6 +112,7 @@ impl History {
                 .as_ref()
                 .and_then(|before| before.topic(&topic.name))
                 .filter(|it| it.id == topic.id);
+
             let keys = (topic.id, PartitionIndex(0))..=(topic.id, PartitionIndex(i32::MAX));
             if earlier.is_some_and(|earlier| Arc::ptr_eq(earlier, topic))
                 && moving_since.range(keys).next().is_none()
@@ -122,18 +123,18 @@ impl History {
             let earlier = earlier.filter(|earlier| !Arc::ptr_eq(earlier, topic));
             for (index, partition) in topic.partitions() {
                 let key = (topic.id, index);
-                if is_in_progress(partition)
-                    && !run
-                        .moves
+
+                let is_own = || {
+                    run.moves
                         .get(&key)
                         .is_some_and(|own| heads_for(partition, &own.to))
-                {
+                };
+                if is_in_progress(partition) && !is_own() {
                     self.foreign_moves.push(key);
                 }
 
-                let earlier = earlier.and_then(|earlier| earlier.partition(index));
-                if let Some(earlier) =
-                    earlier.filter(|earlier| !target_of(earlier).eq(target_of(partition)))
+                if let Some(earlier) = earlier.and_then(|earlier| earlier.partition(index))
+                    && !target_of(earlier).eq(target_of(partition))
                 {
                     let mover = mover(key, partition);
                     let is_cordoned =
@@ -142,12 +143,12 @@ impl History {
                         .any(|id| is_cordoned(id) && target_of(partition).all(|it| it != id));
                     let is_planned =
                         is_drained || self.journal.explains(topic, index, partition, now);
+
                     self.moved
                         .insert(key, (if is_planned { Mover::Balancer } else { mover }, now));
-
-                    changes
-                        .reassigned
-                        .extend((mover == Mover::User).then_some(key));
+                    if mover == Mover::User {
+                        changes.reassigned.push(key);
+                    }
                     moving_since.remove(&key);
                 }
 
@@ -161,7 +162,9 @@ impl History {
         self.had_run = run.is_under_way();
 
         // A topic may be created on a new broker before it has been seen empty.
-        if let Some(before) = before.filter(|_| !self.hosts.is_empty()) {
+        if !self.hosts.is_empty()
+            && let Some(before) = before
+        {
             let ids = image.brokers().map(|broker| broker.id);
             self.new_brokers
                 .extend(ids.filter(|id| before.broker(*id).is_none() && !self.hosts.contains(id)));
@@ -172,6 +175,7 @@ impl History {
         changes
     }
 
+    /// Notes which brokers are away, new or meant to be empty. Returns whether the active brokers have changed.
     fn observe_brokers(&mut self, image: &Image, hosts: BTreeSet<BrokerId>, now: Duration) -> bool {
         let away = hosts.iter().filter(|id| !image.is_active(**id));
         self.away_since = away
@@ -188,10 +192,10 @@ impl History {
                 .is_some_and(|broker| !broker.is_cordoned())
         });
 
-        for broker in image
+        let empty = image
             .brokers()
-            .filter(|broker| is_open(image, broker.id) && !hosts.contains(&broker.id))
-        {
+            .filter(|broker| is_open(image, broker.id) && !hosts.contains(&broker.id));
+        for broker in empty {
             // The first brokers of a cluster get their replicas as topics are created.
             if self.known_empty.insert(broker.id) && !hosts.is_empty() {
                 self.new_brokers.insert(broker.id);
@@ -199,10 +203,12 @@ impl History {
         }
 
         self.hosts = hosts;
+
         let active = image.brokers().filter(|broker| broker.is_active());
         let active = active
             .map(|broker| (broker.id, (broker.epoch, !broker.is_cordoned())))
             .collect();
+
         std::mem::replace(&mut self.active, active) != self.active
     }
 }

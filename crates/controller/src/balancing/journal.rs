@@ -1,5 +1,5 @@
-//! Tells the moves of `dohle rebalance` and `dohle drain` from the reassignments that users make by hand, by the
-//! journal of those commands (`client/admin/balance/journal.rs`). A journal may outlast its command by any time.
+//! Distinguishes the moves of `dohle rebalance` and `dohle drain` from the reassignments that users make by hand, by
+//! the journal of those commands (`client/admin/balance/journal.rs`). A journal may outlast its command by any time.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,13 +11,13 @@ use dohle_model::PartitionIndex;
 use super::target_of;
 use crate::partition_reassignments::is_in_progress;
 
-/// A command writes its journal before each step, and takes no longer than this for the step.
+/// The longest time that a command takes for a step. It writes its journal before each step.
 const STEP_MAX: Duration = Duration::from_secs(30);
 
 /// The journal as of the latest image.
 #[derive(Debug, Default)]
 pub(super) struct Journal {
-    /// `None` before the first image.
+    /// The text of the journal. `None` before the first image.
     text: Option<String>,
     /// The topic, the index and the new replicas of each move, as the text has them.
     moves: BTreeSet<[String; 3]>,
@@ -30,6 +30,7 @@ impl Journal {
             .client_metrics(JOURNAL_SUBSCRIPTION)
             .remove("metrics")
             .unwrap_or_default();
+
         let of_move = |entry: &str| match entry.trim().split('/').collect::<Vec<_>>()[..] {
             ["move", topic, index, _, _, to, ..] => Some([topic, index, to].map(str::to_owned)),
             _ => None,
@@ -39,12 +40,11 @@ impl Journal {
         if self.text.as_ref().is_some_and(|former| *former != text) {
             self.changed_at = Some(now);
         }
-
         self.text = Some(text);
     }
 
     /// Whether a command has just given a partition its new replicas. The journal does not list changes of the
-    /// preferred leader, and a short move may come and go between two images. Those count while a command is writing.
+    /// preferred leader, and a short move may come and go between two images. Both count while a command is writing.
     pub(super) fn explains(
         &self,
         topic: &TopicImage,

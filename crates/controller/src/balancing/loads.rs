@@ -13,10 +13,11 @@ use dohle_protocol::messages::{ReportLoadRequest, ReportLoadResponse};
 use super::PartitionKey;
 use crate::registration::check_epoch;
 
-/// An older report says nothing about the present.
+/// The age from which a report says nothing about the present.
 const AGE_MAX: Duration = Duration::from_secs(180);
 
-/// A broker looks at its disks once a second, and its report takes time to arrive.
+/// The longest time from a measurement to the arrival of its report. A broker looks at its disks once a second, and
+/// the report takes time to arrive.
 const MEASURING_MAX: Duration = Duration::from_secs(2);
 
 /// The last report of each broker. Cheap to clone.
@@ -39,15 +40,12 @@ impl LoadReports {
     ) -> ReportLoadResponse {
         match check_epoch(image, BrokerId(request.broker_id), request.broker_epoch) {
             Ok(broker) => {
-                let room_bytes = u64::try_from(request.room_bytes).ok();
-                self.0.insert(
-                    broker.id,
-                    Report {
-                        at: now,
-                        partitions: request.partitions.as_slice().into(),
-                        room_bytes,
-                    },
-                );
+                let report = Report {
+                    at: now,
+                    partitions: request.partitions.as_slice().into(),
+                    room_bytes: u64::try_from(request.room_bytes).ok(),
+                };
+                self.0.insert(broker.id, report);
 
                 ReportLoadResponse::default()
             }
@@ -57,21 +55,18 @@ impl LoadReports {
         }
     }
 
-    /// Those that are recent.
+    /// The reports that are recent.
     pub(crate) fn recent(&self, now: Duration) -> Self {
         let recent = self
             .0
             .iter()
-            .filter(|(_, report)| now < report.at + AGE_MAX);
+            .filter(|(_, report)| now < report.at + AGE_MAX)
+            .map(|(broker, report)| (*broker, report.clone()));
 
-        Self(
-            recent
-                .map(|(broker, report)| (*broker, report.clone()))
-                .collect(),
-        )
+        Self(recent.collect())
     }
 
-    /// How many bytes of further replicas a broker may take, if it has told.
+    /// How many bytes of further replicas a broker may take, if it has reported that.
     pub(super) fn room_bytes(&self, broker: BrokerId) -> Option<u64> {
         self.0.get(&broker)?.room_bytes
     }
@@ -91,7 +86,7 @@ impl LoadReports {
         silent.map(|broker| broker.id.0).collect()
     }
 
-    /// The newest values of each partition. Those of a leader without a report are missing.
+    /// The newest load of each partition. The partitions of a leader without a report are missing.
     pub(super) fn by_partition(&self) -> BTreeMap<PartitionKey, &PartitionLoad> {
         let mut reports: Vec<_> = self.0.values().collect();
         reports.sort_by_key(|report| report.at);
@@ -101,10 +96,8 @@ impl LoadReports {
             .flat_map(|report| report.partitions.iter());
         loads
             .map(|load| {
-                (
-                    (TopicId(load.topic_id), PartitionIndex(load.partition_index)),
-                    load,
-                )
+                let key = (TopicId(load.topic_id), PartitionIndex(load.partition_index));
+                (key, load)
             })
             .collect()
     }

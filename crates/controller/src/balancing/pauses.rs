@@ -1,5 +1,5 @@
-//! Decides whether moves may start. A user's pause also stops the repair of lost replicas, and the balancer's own do
-//! not. Each pause has a limit, and only a further action of a user renews theirs.
+//! Decides whether moves may start. A pause for a user also stops the repair of lost replicas, and the balancer's own
+//! pauses do not. Each pause has a limit, and only a further action of a user renews a pause for a user.
 
 use std::fmt;
 use std::time::Duration;
@@ -53,7 +53,7 @@ impl fmt::Display for Obstacle {
 pub(super) struct Pauses {
     after_change: Duration,
     after_reassignment: Duration,
-    /// A user who cancels or redirects a move wants to be left alone for longer.
+    /// The end of the pause after a user has cancelled or redirected a move, and so wants to be left alone for longer.
     after_overruling: Duration,
     /// Since when the balancer's own pauses have followed each other without a gap.
     own_since: Option<Duration>,
@@ -83,6 +83,7 @@ impl Pauses {
             settings.absence_max.unwrap_or(settings.imbalance_duration),
             now,
         );
+
         let recent = history
             .foreign_moves
             .iter()
@@ -99,7 +100,7 @@ impl Pauses {
             });
 
         if has_user {
-            // The least time makes the pause hold during a reassignment, even without a delay.
+            // The minimum makes the pause hold during a reassignment, even without a delay.
             self.after_reassignment = now + settings.delay.max(Duration::from_nanos(1));
         }
 
@@ -111,8 +112,8 @@ impl Pauses {
         now < self.after_reassignment
     }
 
-    /// What stops moves now. A broker that keeps restarting would renew the balancer's own pauses for ever, so together
-    /// they last at most as long as the three times that it waits for anything.
+    /// The obstacle that stops moves now. A broker that keeps restarting would renew the balancer's own pauses for
+    /// ever, so together they last at most for the delay, the longest absence and the duration of an imbalance.
     pub(super) fn obstacle(
         &mut self,
         history: &History,
@@ -123,7 +124,8 @@ impl Pauses {
 
         if now < self.after_overruling {
             return Some(Obstacle::Overruled);
-        } else if self.expects_user(now) {
+        }
+        if self.expects_user(now) {
             return Some(Obstacle::Reassignment);
         }
 
@@ -136,7 +138,7 @@ impl Pauses {
         let own = expected.or((now < self.after_change).then_some(Obstacle::RecentChange))?;
 
         self.own_since = Some(own_since);
-        (now < own_since + settings.delay + absence_max + settings.imbalance_duration)
-            .then_some(own)
+        let own_end = own_since + settings.delay + absence_max + settings.imbalance_duration;
+        (now < own_end).then_some(own)
     }
 }

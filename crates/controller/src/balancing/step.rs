@@ -30,7 +30,7 @@ pub struct BalanceStep {
     pub(super) started: Vec<(PartitionKey, Move)>,
     pub(super) removes_rates: bool,
     pub(super) moves_max: usize,
-    /// In bytes per second.
+    /// The throttled rate of each broker, in bytes per second.
     pub(super) throttled_rate: u64,
 }
 
@@ -38,6 +38,7 @@ impl Controller {
     /// Carries out a step of automatic balancing.
     pub fn balance(&mut self, step: &BalanceStep) {
         let mut run = self.image().balance_run();
+
         for (key, own) in run.moves.clone() {
             if step.cancelled.contains(&key) {
                 self.change(|context| cancellation(context, key, &own).into_iter().collect());
@@ -68,7 +69,6 @@ impl Controller {
             self.change(|_| vec![rate_record(broker, &property, rate)]);
             run.rates.insert((broker, property), step.throttled_rate);
         }
-
         if rate.is_none() {
             run.rates.clear();
         }
@@ -76,11 +76,12 @@ impl Controller {
         run.trigger = step.trigger;
         run.planned = step.planned;
         run.preview.clone_from(&step.preview);
+
         self.change(|context| balance_run_records(context.image, &run));
     }
 }
 
-/// The throttled rates of a run that are still in force. Another value is a user's.
+/// The throttled rates of a run that are still in force. A different value has been set by a user.
 pub(super) fn own_rates<'a>(
     image: &'a Image,
     run: &'a BalanceRun,
@@ -139,7 +140,6 @@ fn start(
         .keys()
         .filter(|key| is_being_copied(image, **key))
         .count();
-
     if copying >= step.moves_max || !planned.added().all(|id| is_open(image, id)) {
         return None;
     }
@@ -175,6 +175,7 @@ fn start(
     }
 
     records.push(change.into());
+
     run.moves.insert(key, planned.clone());
 
     let ids = |brokers: &[BrokerId]| brokers.iter().map(|id| id.0).collect::<Vec<_>>();
@@ -191,9 +192,9 @@ fn cancellation(context: &Context<'_>, key: PartitionKey, own: &Move) -> Option<
     let image = context.image;
     let (topic, partition) =
         find(image, key).filter(|(_, it)| heads_for(it, &own.to) && is_being_copied(image, key))?;
+
     let mut lagging = partition.removing_replicas.clone();
     lagging.retain(|id| !partition.isr.contains(id));
-
     // The replica of a broker that runs may catch up again.
     lagging.sort_by_key(|id| image.is_active(*id));
 
@@ -207,6 +208,7 @@ fn cancellation(context: &Context<'_>, key: PartitionKey, own: &Move) -> Option<
             .map_or(*id, |(_, new)| *new)
     };
     let replicas: Vec<BrokerId> = own.from.iter().map(successor).collect();
+
     let isr = partition
         .isr
         .iter()
@@ -239,7 +241,6 @@ fn conclusion(context: &Context<'_>, key: PartitionKey, own: &Move) -> Vec<Metad
     };
 
     let mut records = throttled_replicas(context.image, topic, key.1, own, Listing::Remove);
-
     if partition.replicas == own.to {
         let change = PartitionChange::new(context, topic, partition).elect(Election::Preferred);
         records.extend(change.record(topic.id, key.1).map(MetadataRecord::from));

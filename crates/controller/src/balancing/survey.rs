@@ -17,11 +17,11 @@ struct Measure {
     of: fn(&Load) -> u64,
     /// A difference from the average that is not worth a move. The planner has the same limits.
     negligible: u64,
-    /// Whether only copies change it, and changes of leaders do not.
+    /// Whether only copies change this measure, and changes of leaders do not.
     follows_replicas: bool,
 }
 
-/// The first two are counts, which need no reports.
+/// All measures. The first two are counts, which need no reports.
 const MEASURES: [Measure; 5] = [
     Measure {
         name: "replicas",
@@ -55,7 +55,7 @@ const MEASURES: [Measure; 5] = [
     },
 ];
 
-/// No two brokers can differ by more than this in bytes or traffic.
+/// A tolerance that no two brokers can exceed in bytes or traffic.
 const UNLIMITED_TOLERANCE_PERCENT: u32 = 200;
 
 /// The new replicas that the reported room of their brokers may not include, and when each was last being copied.
@@ -84,8 +84,8 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    /// Brokers in `absent` lose their replicas. Partitions for which `stays` is true do not move. It also learns
-    /// whether they have more replicas in one rack than necessary.
+    /// Surveys the cluster. Brokers in `absent` lose their replicas. Partitions for which `stays` is true do not move.
+    /// Its second argument is whether the partition has more replicas in one rack than necessary.
     pub(super) fn new(
         image: &Image,
         reports: &LoadReports,
@@ -102,8 +102,8 @@ impl Survey {
             .fold(0_i64, |sum, it| sum.saturating_add(it.size_bytes));
         let mean_bytes = known_bytes / i64::try_from(loads.len().max(1)).unwrap_or(i64::MAX);
         let unreported = [if is_complete { 0 } else { mean_bytes }, 0, 0];
-        let mut ids: BTreeSet<BrokerId> = image.brokers().map(|broker| broker.id).collect();
 
+        let mut ids: BTreeSet<BrokerId> = image.brokers().map(|broker| broker.id).collect();
         let mut partitions = Vec::new();
         let mut keys = Vec::new();
         let mut arriving = BTreeMap::<BrokerId, u64>::new();
@@ -178,6 +178,7 @@ impl Survey {
             brokers: ids.into_iter().map(broker).collect(),
             partitions,
         };
+
         let badly_spread = cluster.badly_spread();
         for (index, partition) in cluster.partitions.iter_mut().enumerate() {
             partition.is_pinned |= stays(keys[index], badly_spread.contains(&index));
@@ -212,9 +213,9 @@ impl Survey {
             .iter()
             .filter(|it| it.replicas.len() == racks.len())
             .count();
-
         let are_racks_fixed =
             !racks.contains(&None) && in_all_racks * 2 > self.cluster.partitions.len();
+
         let mut found = BTreeMap::new();
         let badly_spread = self
             .cluster
@@ -222,7 +223,6 @@ impl Survey {
             .iter()
             .filter(|it| !self.cluster.partitions[**it].is_pinned)
             .count();
-
         if badly_spread > 0 {
             found.insert(
                 ("racks", None),
@@ -245,23 +245,25 @@ impl Survey {
         {
             let mut peers = BTreeMap::<_, Vec<(BrokerId, u64)>>::new();
             for (broker, load) in &open {
-                let rack = broker
-                    .rack
-                    .as_ref()
-                    .filter(|_| are_racks_fixed && *follows_replicas);
+                let rack = if are_racks_fixed && *follows_replicas {
+                    broker.rack.as_ref()
+                } else {
+                    None
+                };
                 peers.entry(rack).or_default().push((broker.id, of(load)));
             }
 
             for values in peers.into_values() {
-                let average = values
+                let sum = values
                     .iter()
-                    .fold(0_u64, |sum, (_, value)| sum.saturating_add(*value))
-                    / values.len() as u64;
+                    .fold(0_u64, |sum, (_, value)| sum.saturating_add(*value));
+                let average = sum / values.len() as u64;
                 let allowed = (average.saturating_mul(percentage) / 100).max(*negligible);
-                for (id, value) in values
+
+                let outliers = values
                     .into_iter()
-                    .filter(|(_, value)| value.abs_diff(average) > allowed)
-                {
+                    .filter(|(_, value)| value.abs_diff(average) > allowed);
+                for (id, value) in outliers {
                     found.insert(
                         (*name, Some(id)),
                         format!("{name} of broker {id}: {value}, on average {average}"),
@@ -284,16 +286,11 @@ impl Survey {
         let plan = dohle_balancer::plan(&self.cluster, goal);
         let moves = plan.moves.iter().map(|it| {
             let from = self.cluster.partitions[it.partition].brokers().collect();
-            (
-                self.keys[it.partition],
-                Move {
-                    from,
-                    to: it.replicas.iter().map(|replica| replica.broker).collect(),
-                },
-            )
+            let to = it.replicas.iter().map(|replica| replica.broker).collect();
+            (self.keys[it.partition], Move { from, to })
         });
-
         let moves: Vec<(PartitionKey, Move)> = moves.collect();
+
         let racks = self.cluster.racks();
         let is_worse =
             |it: &Move| racks.spread(it.to.iter().copied()) > racks.spread(it.from.iter().copied());

@@ -20,10 +20,11 @@ use super::{Change, Mirror, copies, failures, find, invalid, topics};
 use crate::decision::{ApiError, Context, Decision, quoted_topic};
 use crate::producer_ids::jump_record;
 
-/// The entry of each topic has a copy of the source's cluster id.
+/// The maximum length of the source's cluster id. The entry of each topic has a copy of it.
 const CLUSTER_ID_BYTES_MAX: usize = 128;
 
-/// With an error code, nothing has changed. Otherwise each topic that is concerned has its own result.
+/// Carries out a command. With an error code in the response, nothing has changed. Otherwise each topic that is
+/// concerned has its own result.
 pub(crate) fn alter_mirror(
     context: &Context<'_>,
     cluster_id: &str,
@@ -120,8 +121,14 @@ impl Alteration<'_> {
                 )),
             };
 
-            let (error_code, error_message) =
-                ApiError::parts(change.map(|it| self.records.extend(it)).err());
+            let error = match change {
+                Ok(records) => {
+                    self.records.extend(records);
+                    None
+                }
+                Err(error) => Some(error),
+            };
+            let (error_code, error_message) = ApiError::parts(error);
             self.results.push(AlteredTopicResult {
                 name: asked.name.clone(),
                 error_code,
@@ -212,11 +219,10 @@ impl Alteration<'_> {
                 );
                 return Err(ApiError::new(ErrorCode::DuplicateResource, message));
             }
-            None => self.records.extend(
-                [mirror_record(&mirror)]
-                    .into_iter()
-                    .chain(jump_record(self.context)),
-            ),
+            None => {
+                self.records.push(mirror_record(&mirror));
+                self.records.extend(jump_record(self.context));
+            }
         }
 
         Ok(())
@@ -239,29 +245,26 @@ impl Alteration<'_> {
         let may_truncate = self.request.may_truncate;
         let now_ms = self.now_ms;
 
-        let mut mirror = self.configured(
-            image
-                .mirrors()
-                .get(&self.request.name)
-                .cloned()
-                .unwrap_or(self.new_mirror()?),
-        )?;
-
+        let present = image.mirrors().get(&self.request.name).cloned();
+        let mut mirror = self.configured(present.unwrap_or(self.new_mirror()?))?;
         check_not_paused(&mirror.stored)?;
         check_retention_stays(image, &mirror)?;
 
-        let was_stopped = std::mem::replace(&mut mirror.stored.state, MirrorState::Mirroring)
-            == MirrorState::Stopped;
+        let was_stopped = mirror.stored.state == MirrorState::Stopped;
+        mirror.stored.state = MirrorState::Mirroring;
         self.for_each(named, |topic, asked| {
             topics::reverse(image, &mirror, topic, asked, may_truncate, now_ms)
         });
 
         if !self.records.is_empty() {
             // This cluster is a copy again, which must also get the topics that it has deleted during the failover.
-            let name = &mirror.stored.name;
-            let moved = image.mirrors().moved_topics(name).filter(|_| was_stopped);
-            self.records
-                .extend(moved.map(|topic| moved_record(name, topic, false).into()));
+            if was_stopped {
+                let name = &mirror.stored.name;
+                let moved = image.mirrors().moved_topics(name);
+                self.records
+                    .extend(moved.map(|topic| moved_record(name, topic, false).into()));
+            }
+
             self.records.extend(jump_record(self.context));
         }
 
@@ -317,6 +320,7 @@ impl Alteration<'_> {
         let selected = self.selected(mirror, |topic| {
             failures::failed(image, topic.id).next().is_some()
         });
+
         self.for_each(&selected, |topic, asked| {
             entry_of(image, mirror, topic)?;
             failures::recover(image, topic, asked, now_ms)
@@ -341,6 +345,7 @@ fn check_request(image: &Image, request: &AlterMirrorRequest) -> Result<MirrorOp
     let lacks_offsets = |topic: &AlteredTopic| {
         ![0, topic.partitions.as_ref().map_or(0, Vec::len)].contains(&topic.recovery_offsets.len())
     };
+
     let fault = match operation {
         Create | Alter | Delete if request.topics.is_some() => "takes no list of topics",
         Reverse | MakeReadOnly | MakeWritable if named.is_empty() => "needs topics",
@@ -363,7 +368,7 @@ fn check_request(image: &Image, request: &AlterMirrorRequest) -> Result<MirrorOp
     )))
 }
 
-/// No topic follows a paused mirror, because its ACLs would not.
+/// Refuses a paused mirror. No topic follows such a mirror, because its ACLs would not.
 fn check_not_paused(mirror: &MirrorImage) -> Result<(), ApiError> {
     if mirror.state == MirrorState::Paused {
         return Err(invalid(format!(
@@ -378,12 +383,8 @@ fn check_not_paused(mirror: &MirrorImage) -> Result<(), ApiError> {
 /// Refuses settings with which a topic would take a limit of retention from the source, and so lose older records.
 fn check_retention_stays(image: &Image, altered: &Mirror) -> Result<(), ApiError> {
     // Settings that this release cannot use must stay repairable.
-    let Some(Ok(present)) = image
-        .mirrors()
-        .get(&altered.stored.name)
-        .cloned()
-        .map(Mirror::parse)
-    else {
+    let present = image.mirrors().get(&altered.stored.name).cloned();
+    let Some(Ok(present)) = present.map(Mirror::parse) else {
         return Ok(());
     };
 
@@ -443,7 +444,7 @@ fn replace(image: &Image, Mirror { stored, config }: &Mirror) -> Change {
 
     let mut records = vec![mirror_record(stored)];
 
-    // Including such a name again is the way to copy its topic anew.
+    // Including such a name again is the way to get a new copy of its topic.
     let left_out = image
         .mirrors()
         .moved_topics(&stored.name)
@@ -464,16 +465,14 @@ fn replace(image: &Image, Mirror { stored, config }: &Mirror) -> Change {
         let has_own_retention =
             config.has_own_retention() || (entry.is_reversed && entry.has_own_retention);
         if entry.has_own_retention != has_own_retention {
-            records.push(topic_record(
-                topic.id,
-                &MirrorTopic {
-                    has_own_retention,
-                    ..entry.clone()
-                },
-            ));
+            let changed = MirrorTopic {
+                has_own_retention,
+                ..entry.clone()
+            };
+            records.push(topic_record(topic.id, &changed));
         }
 
-        // They recover when their leaders report them again.
+        // Diverged partitions recover when their leaders report them again.
         if config.unclean_leader_election_enable && entry.state == MirrorState::Mirroring {
             records.extend(failures::retry(image, topic.id, |cause| {
                 cause == MirrorFailureCause::Diverged
@@ -491,7 +490,6 @@ fn delete(image: &Image, mirror: &MirrorImage) -> Change {
         .topics_of(&name)
         .filter(|(_, topic)| topic.state != MirrorState::Stopped)
         .count();
-
     if count > 0 {
         return Err(invalid(format!(
             "The mirror {name} has topics that are not stopped ({count}). Run `dohle mirror stop` first."
@@ -499,16 +497,14 @@ fn delete(image: &Image, mirror: &MirrorImage) -> Change {
     }
 
     let mut records = copies::hand_over(image, mirror)?;
-    records.push(
-        MirrorRecord {
-            mirrors: vec![MirrorEntry {
-                name,
-                ..Default::default()
-            }],
+    let deletion = MirrorRecord {
+        mirrors: vec![MirrorEntry {
+            name,
             ..Default::default()
-        }
-        .into(),
-    );
+        }],
+        ..Default::default()
+    };
+    records.push(deletion.into());
 
     Ok(records)
 }

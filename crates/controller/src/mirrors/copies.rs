@@ -154,8 +154,8 @@ pub(super) fn copy_record(
     .into()
 }
 
-/// Tells another mirror of the same source what a mirror has added that is about to be deleted. Otherwise the other one
-/// would add again what an operator removes.
+/// Hands the copies of a mirror that is about to be deleted to another mirror of the same source. Otherwise the other
+/// one would add again what an operator removes.
 pub(super) fn hand_over(image: &Image, mirror: &MirrorImage) -> Change {
     let mirrors = image.mirrors();
     let name = &mirror.name;
@@ -198,8 +198,8 @@ pub(super) fn hand_over(image: &Image, mirror: &MirrorImage) -> Change {
         .collect())
 }
 
-/// Adds to the decision for a client that the quotas and the settings of groups which it changes are no longer copies.
-/// One that it removes stays noted, so that the mirror does not add it again.
+/// Adds records to a client's decision, by which the quotas and group settings that it changes are no longer copies.
+/// A copy that the client removes stays noted, so that the mirror does not add it again.
 pub(crate) fn release_copies<R>(image: &Image, mut decision: Decision<R>) -> Decision<R> {
     let changed = decision.records.iter().filter_map(|record| match record {
         MetadataRecord::Config(it) if it.resource_type == GROUP && it.value.is_some() => Some(
@@ -241,18 +241,16 @@ pub(super) fn add_acl(context: &Context<'_>, acl: &Acl) -> Change {
         permission_type: acl.permission.code(),
     };
 
-    let Decision { records, response } = create_acls(
-        context,
-        &CreateAclsRequest {
-            creations: vec![creation],
-        },
-    );
+    let request = CreateAclsRequest {
+        creations: vec![creation],
+    };
+    let Decision { records, response } = create_acls(context, &request);
 
-    match response
+    let refused = response
         .results
         .into_iter()
-        .find(|result| result.error_code != 0)
-    {
+        .find(|result| result.error_code != 0);
+    match refused {
         Some(refused) => Err(invalid(refused.error_message.unwrap_or_default())),
         None => Ok(records),
     }

@@ -16,7 +16,7 @@ use super::states::topic_record;
 use super::{Change, Mirror, invalid};
 use crate::decision::ApiError;
 
-/// Every node keeps the message of each failed partition in its memory.
+/// The maximum length of the message of a failed partition. Every node keeps each message in its memory.
 const MESSAGE_BYTES_MAX: usize = 512;
 
 fn failure_record(entry: FailureEntry) -> MetadataRecord {
@@ -48,10 +48,10 @@ pub(super) fn store(
 ) -> Change {
     let id = TopicId(report.topic_id);
     let index = PartitionIndex(report.partition_index);
+
     let mirrored = image.mirrors().topic(id);
     let mirrored =
         mirrored.filter(|it| it.mirror_name == mirror.stored.name && it.state.follows_source());
-
     let led = image.topic_by_id(id).filter(|topic| {
         topic
             .partition(index)
@@ -72,7 +72,6 @@ pub(super) fn store(
         recovery_epoch: None,
         message: report.message[..report.message.floor_char_boundary(MESSAGE_BYTES_MAX)].to_owned(),
     };
-
     if image.mirrors().failure(id, index) == Some(&failure) {
         return Ok(Vec::new());
     }
@@ -121,16 +120,15 @@ pub(super) fn recover(
     now_ms: i64,
 ) -> Change {
     let named = asked.partitions.as_deref();
-    for (index, planned) in named
+    let planned_offsets = named
         .unwrap_or_default()
         .iter()
-        .zip(&asked.recovery_offsets)
-    {
-        let failure = image.mirrors().failure(topic.id, PartitionIndex(*index));
-        if let Some(MirrorFailure {
-            recovery_offset, ..
-        }) = failure.filter(|it| it.recovery_offset.0 != *planned)
+        .zip(&asked.recovery_offsets);
+    for (index, planned) in planned_offsets {
+        if let Some(failure) = image.mirrors().failure(topic.id, PartitionIndex(*index))
+            && failure.recovery_offset.0 != *planned
         {
+            let recovery_offset = failure.recovery_offset;
             let name = &topic.name;
             return Err(invalid(format!(
                 "{name}-{index} would continue at {recovery_offset}, and the plan has {planned}."
@@ -146,7 +144,6 @@ pub(super) fn recover(
             .map(|(index, _)| index)
             .collect(),
     };
-
     if indexes.is_empty() {
         return Err(invalid(format!(
             "The topic {} has no failed partition.",
@@ -155,20 +152,16 @@ pub(super) fn recover(
     }
 
     let mut records = Vec::new();
-
     // A replica that returns during the new copy keeps its old records until it meets a gap. So a later leader must
     // accept none before the topic has caught up again, even if `delete.retention.ms` has been raised.
-    if failed(image, topic.id)
-        .any(|(index, it)| it.cause == MirrorFailureCause::Compacted && indexes.contains(&index))
-        && let Some(mirrored) = image.mirrors().topic(topic.id)
-    {
-        records.push(topic_record(
-            topic.id,
-            &MirrorTopic {
-                complete_at_ms: 0,
-                ..mirrored.clone()
-            },
-        ));
+    let has_compacted = failed(image, topic.id)
+        .any(|(index, it)| it.cause == MirrorFailureCause::Compacted && indexes.contains(&index));
+    if has_compacted && let Some(mirrored) = image.mirrors().topic(topic.id) {
+        let changed = MirrorTopic {
+            complete_at_ms: 0,
+            ..mirrored.clone()
+        };
+        records.push(topic_record(topic.id, &changed));
     }
 
     for index in indexes {
@@ -187,7 +180,8 @@ pub(super) fn recover(
     Ok(records)
 }
 
-/// The high watermark may go back, so no other replica counts as complete until it has followed the new epoch.
+/// The records that recover a partition. The high watermark may go back, so no other replica counts as complete until
+/// it has followed the new epoch.
 fn recover_partition(
     topic: &TopicImage,
     index: PartitionIndex,

@@ -117,7 +117,6 @@ pub(crate) fn narrow_grants(
         .all()
         .filter(|it| it.state.follows_source() && Some(&*it.name) != creator)
         .peekable();
-
     if mirrors.peek().is_none() {
         return Ok(Vec::new());
     }
@@ -148,6 +147,7 @@ pub(crate) fn narrow_grants(
         let copied: BTreeSet<&Acl> = copied
             .filter(|grant| !has_moved(image, &mirror.name, grant))
             .collect();
+
         if !copied.is_empty()
             && Mirror::parse(mirror.clone()).is_ok_and(|mirror| mirror.config.acls_enable)
         {
@@ -169,6 +169,7 @@ fn narrow(context: &Context<'_>, mirror: &MirrorImage, grants: &BTreeSet<&Acl>) 
             name: it.name.to_string(),
             ..(*grant).clone()
         });
+
         narrowed.extend(acls.filter(|acl| !image.acls().contains(acl)));
 
         if 2 * (narrowed.len() + grants.len()) > RECORDS_MAX {

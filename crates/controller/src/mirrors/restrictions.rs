@@ -41,7 +41,7 @@ pub(crate) fn check_new_partitions(image: &Image, name: &str) -> Result<(), ApiE
 pub struct MirrorConfigs(BTreeMap<String, (BTreeMap<String, String>, Option<MirrorConfig>)>);
 
 impl MirrorConfigs {
-    /// `None` if there is no such mirror, or if this release cannot use its settings.
+    /// The settings of a mirror. `None` if there is no such mirror, or if this release cannot use its settings.
     pub fn get(&mut self, image: &Image, name: &str) -> Option<&MirrorConfig> {
         let configs = &image.mirrors().get(name)?.configs;
         if self.0.get(name).is_none_or(|(known, _)| known != configs) {
@@ -65,10 +65,11 @@ impl MirrorConfigs {
         resource: &ConfigResource,
         changed: &[NewValue],
     ) -> Result<(), ApiError> {
-        let (image, ConfigResource::Topic(topic)) = (context.image, resource) else {
+        let ConfigResource::Topic(topic) = resource else {
             return Ok(());
         };
 
+        let image = context.image;
         let mirrored = image
             .topic(topic)
             .and_then(|topic| image.mirrors().topic(topic.id));

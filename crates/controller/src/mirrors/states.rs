@@ -17,7 +17,7 @@ pub(super) fn mirror_record(mirror: &MirrorImage) -> MetadataRecord {
     .into()
 }
 
-/// `None` if the mirror has this state already.
+/// The record that gives a mirror a state. `None` if the mirror has this state already.
 pub(super) fn mirror_state_record(
     mirror: &MirrorImage,
     state: MirrorState,
@@ -30,7 +30,7 @@ pub(super) fn mirror_state_record(
     })
 }
 
-/// Each topic gets a record of its own, so that none outgrows a batch.
+/// The record that stores the entry of a topic. Each topic gets a record of its own, so that none outgrows a batch.
 pub(super) fn topic_record(id: TopicId, topic: &MirrorTopic) -> MetadataRecord {
     MirrorRecord {
         topics: vec![topic.to_entry(id)],
@@ -66,11 +66,11 @@ pub(super) fn topic_state_record(
         ..topic.clone()
     };
 
-    Some(if state.follows_source() {
-        topic_record(id, &changed)
+    if state.follows_source() {
+        Some(topic_record(id, &changed))
     } else {
-        raising_record(id, &changed)
-    })
+        Some(raising_record(id, &changed))
+    }
 }
 
 /// Makes a topic of a source read-only, or writable again.
@@ -78,10 +78,8 @@ pub(super) fn set_read_only(image: &Image, topic: &TopicImage, is_read_only: boo
     let id = topic.id;
     let name = &topic.name;
 
-    if let Some(mirrored) = image
-        .mirrors()
-        .topic(id)
-        .filter(|it| it.state != MirrorState::Stopped)
+    if let Some(mirrored) = image.mirrors().topic(id)
+        && mirrored.state != MirrorState::Stopped
     {
         let mirror = &mirrored.mirror_name;
         return Err(invalid(format!(
@@ -103,15 +101,13 @@ pub(super) fn set_read_only(image: &Image, topic: &TopicImage, is_read_only: boo
         topic_id: id.0,
         is_read_only,
     }];
+    let record = MirrorRecord {
+        read_only_topics,
+        raised_epochs: vec![id.0],
+        ..Default::default()
+    };
 
-    Ok(vec![
-        MirrorRecord {
-            read_only_topics,
-            raised_epochs: vec![id.0],
-            ..Default::default()
-        }
-        .into(),
-    ])
+    Ok(vec![record.into()])
 }
 
 /// Pauses the mirrors of stale metadata. It may have missed a stop, after which copying would overwrite the offsets of
@@ -127,15 +123,13 @@ pub(crate) fn pause_all(stale: &Image, now_ms: i64) -> Vec<MetadataRecord> {
         .topics()
         .filter(|(_, topic)| topic.state.follows_source())
         .map(|(id, topic)| {
-            topic_record(
-                id,
-                &MirrorTopic {
-                    state,
-                    changed_at_ms: now_ms,
-                    may_truncate: false,
-                    ..topic.clone()
-                },
-            )
+            let paused = MirrorTopic {
+                state,
+                changed_at_ms: now_ms,
+                may_truncate: false,
+                ..topic.clone()
+            };
+            topic_record(id, &paused)
         });
 
     mirrors

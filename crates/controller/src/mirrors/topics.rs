@@ -21,7 +21,8 @@ use crate::decision::{ApiError, Context, RECORDS_MAX};
 use crate::partition_budget::Headroom;
 use crate::replica_placement::candidates;
 
-/// A rebuild of the quorum jumps above the epochs of all topics, so a source must not be able to use them up.
+/// The highest base epoch. A rebuild of the quorum jumps above the epochs of all topics, so a source must not be able
+/// to use them up.
 const BASE_EPOCH_MAX: i32 = i32::MAX - 10_000_000;
 
 /// The settings that decide which records a topic keeps.
@@ -112,22 +113,19 @@ pub(super) fn follow(
 
     check_elected(context.image, topic)?;
 
-    let base_epoch = base_epoch_above(copied.source_leader_epoch)?;
-    Ok(vec![raising_record(
-        topic.id,
-        &MirrorTopic {
-            base_epoch,
-            ..mirrored.clone()
-        },
-    )])
+    let raised = MirrorTopic {
+        base_epoch: base_epoch_above(copied.source_leader_epoch)?,
+        ..mirrored.clone()
+    };
+    Ok(vec![raising_record(topic.id, &raised)])
 }
 
-/// A partition is known by its epoch to await the first election after a rebuild.
+/// Refuses a topic with a partition that awaits its first election after a rebuild. Only its epoch shows that it does.
 fn check_elected(image: &Image, topic: &TopicImage) -> Result<(), ApiError> {
-    match topic
+    let waiting = topic
         .partitions()
-        .find(|(_, partition)| image.awaits_first_election(partition))
-    {
+        .find(|(_, partition)| image.awaits_first_election(partition));
+    match waiting {
         Some((index, _)) => Err(invalid(format!(
             "Partition {index} has had no leader since the quorum was rebuilt."
         ))),
@@ -153,11 +151,8 @@ fn create(
         )));
     }
 
-    if context
-        .image
-        .mirrors()
-        .has_moved(&mirror.stored.name, &copied.name)
-    {
+    let mirrors = context.image.mirrors();
+    if mirrors.has_moved(&mirror.stored.name, &copied.name) {
         return Err(invalid("The topic was stopped, and has been deleted here."));
     }
 
@@ -197,6 +192,7 @@ fn create(
 
     records.push(topic_record(TopicId(id), &entry));
     headroom.check(&records)?;
+
     records.extend(narrow_grants(
         context,
         &[&copied.name],
@@ -214,11 +210,8 @@ pub(super) fn grow(
     copied: &CopiedTopic,
 ) -> Change {
     let count = usize::try_from(copied.partition_count).unwrap_or(0);
-    if context
-        .image
-        .topic(&copied.name)
-        .is_some_and(|topic| topic.partition_count() >= count)
-    {
+    let topic = context.image.topic(&copied.name);
+    if topic.is_some_and(|topic| topic.partition_count() >= count) {
         return Ok(Vec::new());
     }
 
@@ -240,10 +233,8 @@ pub(super) fn configure(
     topic: &str,
     configs: &[CopiedConfig],
 ) -> Change {
-    if !configs
-        .iter()
-        .all(|config| mirror.config.copies_topic_config(&config.name))
-    {
+    let is_copied = |config: &CopiedConfig| mirror.config.copies_topic_config(&config.name);
+    if !configs.iter().all(is_copied) {
         return Err(invalid("The mirror excludes this setting."));
     }
 
@@ -278,7 +269,7 @@ pub(super) fn reverse(
     may_truncate: bool,
     now_ms: i64,
 ) -> Change {
-    const REMEDY: &str = "Delete the topic here to copy it anew.";
+    const REMEDY: &str = "Delete the topic here to copy it again.";
 
     if asked.topic_id != topic.id.0 {
         let message =
@@ -291,17 +282,16 @@ pub(super) fn reverse(
             && it.mirror_name == mirror.stored.name
             && it.source_topic_id.0 == asked.source_topic_id
     };
-
     if image.mirrors().topic(topic.id).is_some_and(is_done) {
         return Ok(Vec::new());
     }
 
     let mut records = set_read_only(image, topic, false)?;
 
-    if let Some((index, _)) = topic
+    let overlapping = topic
         .partitions()
-        .find(|(_, it)| it.leader_epoch.0 >= asked.source_base_epoch)
-    {
+        .find(|(_, it)| it.leader_epoch.0 >= asked.source_base_epoch);
+    if let Some((index, _)) = overlapping {
         return Err(invalid(format!(
             "Partition {index} has reached the leader epochs of the other cluster, so their records cannot be told \
              apart. {REMEDY}"
@@ -336,7 +326,7 @@ pub(super) fn reverse(
     Ok(records)
 }
 
-/// Notes that a topic which is being deleted must not be copied anew, if it was stopped.
+/// Notes that a topic which is being deleted must not be copied again, if it was stopped.
 pub(crate) fn deletion_record(image: &Image, id: TopicId) -> Option<MetadataRecord> {
     let stopped = image
         .mirrors()

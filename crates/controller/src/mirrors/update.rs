@@ -22,7 +22,8 @@ use crate::Controller;
 use crate::decision::{ApiError, RECORDS_MAX, TOO_MANY_RECORDS, quoted_topic};
 use crate::registration::check_epoch;
 
-/// With an error code, nothing has changed. Otherwise the response names the items that were left out.
+/// Applies a broker's report. With an error code in the response, nothing has changed. Otherwise the response names the
+/// items that were left out.
 pub(crate) fn update_mirror(
     controller: &mut Controller,
     request: &UpdateMirrorRequest,
@@ -39,14 +40,14 @@ pub(crate) fn update_mirror(
             ..mirror
         };
 
-        Ok(Update {
+        let update = Update {
             controller,
             mirror,
             now,
             now_ms,
             refusals: Vec::new(),
-        }
-        .apply(request))
+        };
+        Ok(update.apply(request))
     });
 
     match refusals {
@@ -96,7 +97,8 @@ fn admit(image: &Image, request: &UpdateMirrorRequest) -> Result<Mirror, ApiErro
     Mirror::parse(find(image, &request.name)?.clone())
 }
 
-/// A cut-over stops all of its topics or none. Reports about topics that have moved on meanwhile have no effect.
+/// Changes the states of the mirror and its topics. A cut-over stops all of its topics or none. Reports about topics
+/// that have moved on meanwhile have no effect.
 fn change_states(
     image: &Image,
     mirror: &MirrorImage,
@@ -131,8 +133,9 @@ fn change_states(
             may_truncate: false,
             ..topic.clone()
         };
-
-        records.extend((changed != *topic).then(|| topic_record(id, &changed)));
+        if changed != *topic {
+            records.push(topic_record(id, &changed));
+        }
     }
 
     let stopping: BTreeSet<TopicId> = request.stopping.iter().copied().map(TopicId).collect();
@@ -167,14 +170,12 @@ fn change_states(
             continue;
         };
 
-        records.push(raising_record(
-            id,
-            &MirrorTopic {
-                state: MirrorState::Stopped,
-                mirrored_end_sum,
-                ..topic.clone()
-            },
-        ));
+        let stopped = MirrorTopic {
+            state: MirrorState::Stopped,
+            mirrored_end_sum,
+            ..topic.clone()
+        };
+        records.push(raising_record(id, &stopped));
     }
 
     Ok(records)
@@ -243,11 +244,15 @@ impl Update<'_> {
             .iter()
             .map(|it| (&*it.key, it.value.as_deref()))
             .collect();
+
         let acl_ids = AclIds::new();
         for (key, value) in values {
-            let Some(copy) =
-                MirrorCopy::from_key(key).filter(|_| key.len() <= MirrorCopy::KEY_LENGTH_MAX)
-            else {
+            let copy = if key.len() <= MirrorCopy::KEY_LENGTH_MAX {
+                MirrorCopy::from_key(key)
+            } else {
+                None
+            };
+            let Some(copy) = copy else {
                 let error = invalid("Its names are too long or invalid.");
                 self.refusals.push(refusal(
                     MirrorSeverity::Warning,

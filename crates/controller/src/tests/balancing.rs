@@ -159,10 +159,13 @@ impl Balanced {
 
                     let is_moving =
                         !partition.adding_replicas.is_empty() && partition.leader.is_some();
+                    if !is_moving {
+                        return None;
+                    }
+
                     PartitionChange::new(context, topic, partition)
                         .in_sync(isr)
                         .record(topic.id, index)
-                        .filter(|_| is_moving)
                 });
 
             changes.map(MetadataRecord::from).collect()

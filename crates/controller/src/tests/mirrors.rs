@@ -536,7 +536,8 @@ fn cut_over_stops_all_topics_or_none_and_lifts_the_restrictions() {
     let stop = |it: &mut Fixture, names: &[&str]| {
         let ids = names.iter().map(|name| it.id(name).0).collect();
         it.update(1, |request| {
-            (request.stopping, request.stops_mirror) = (ids, true)
+            request.stopping = ids;
+            request.stops_mirror = true;
         })
     };
 

@@ -327,7 +327,9 @@ proptest! {
             }
             let is_admitted = ask(&mut cluster, node).is_empty();
             prop_assert_eq!(is_admitted, admitted.contains(&node) || admitted.len() < 2);
-            admitted.extend(is_admitted.then_some(node));
+            if is_admitted {
+                admitted.insert(node);
+            }
             prop_assert!(cluster.committed.partitions().all(|(.., partition)| partition.isr.len() >= 2));
         }
     }

@@ -486,7 +486,7 @@ fn kraft_version_is_raised_once_all_voters_are_identified_and_never_lowered() {
         response
             .error_message
             .unwrap()
-            .contains("voter 3 has not told its directory id")
+            .contains("voter 3 has not reported its directory id")
             && records.is_empty()
     );
 

@@ -299,7 +299,7 @@ fn quorum_stays_static_while_a_voter_has_never_answered() {
         let leads = active(&quorums).await;
         let refusal = upgrade(leads).await.unwrap();
         assert!(
-            refusal.contains("voter 3 has not told its directory id"),
+            refusal.contains("voter 3 has not reported its directory id"),
             "{refusal}"
         );
         assert!(!features::has_upgraded_quorum(&leads.controller().image()));
