@@ -33,9 +33,10 @@ impl AddressRates {
             self.quotas.of(address)
         };
 
-        quota.map_or(Ok(()), |quota| {
-            self.ledger.admit(&quota, 1.0, self.origin.elapsed())
-        })
+        match quota {
+            Some(quota) => self.ledger.admit(&quota, 1.0, self.origin.elapsed()),
+            None => Ok(()),
+        }
     }
 
     pub(crate) fn usage(&self) -> Vec<Usage> {

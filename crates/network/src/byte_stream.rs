@@ -11,7 +11,7 @@ use dohle_seams::DiskFile;
 /// Whether more bytes directly follow a write, so that the stream may delay a partial packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteHint {
-    /// Nothing for now: send immediately.
+    /// Nothing follows for now, so the stream sends immediately.
     Flush,
     /// More bytes follow at once.
     More,
@@ -20,9 +20,9 @@ pub enum WriteHint {
 /// One of the kernel's buffers for a socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SocketBuffer {
-    /// For bytes that have not been read (`SO_RCVBUF`).
+    /// The buffer for bytes that have not been read (`SO_RCVBUF`).
     Receive,
-    /// For bytes that the peer has not acknowledged (`SO_SNDBUF`).
+    /// The buffer for bytes that the peer has not acknowledged (`SO_SNDBUF`).
     Send,
 }
 
@@ -44,7 +44,7 @@ pub trait ByteStream: Send + Debug {
     }
 
     /// The distinguished name in the certificate that the peer has proven, as Java writes it (RFC 2253). None without
-    /// one. Known once established.
+    /// one. It is known once the stream is established.
     fn peer_certificate_name(&self) -> Option<&str> {
         None
     }
@@ -84,7 +84,8 @@ pub trait ByteStream: Send + Debug {
         None
     }
 
-    /// Sets this size, as far as the system permits. The kernel no longer adapts it to the connection.
+    /// Sets the size of a kernel buffer, as far as the system permits. The kernel no longer adapts it to the
+    /// connection.
     fn fix_buffer_size(&mut self, buffer: SocketBuffer, size_bytes: usize) {
         let _ = (buffer, size_bytes);
     }

@@ -61,7 +61,7 @@ pub enum CallError {
     Malformed(#[from] DecodeError),
 }
 
-/// Who opens a connection.
+/// The identity of the side that opens a connection, and the peer that it expects.
 #[derive(Clone, Debug)]
 pub struct ClientOptions {
     /// The name in the peer's logs and quotas.
@@ -79,12 +79,12 @@ pub struct ClientOptions {
 #[derive(Clone, Debug)]
 pub struct ResponseLimits {
     each_bytes: usize,
-    /// One permit for each byte.
+    /// One permit for each byte of the incomplete responses on all connections.
     arriving: Arc<Semaphore>,
 }
 
 impl ResponseLimits {
-    /// `total_bytes` is for the incomplete responses on all connections that have a clone of these limits.
+    /// Creates limits. `total_bytes` is for the incomplete responses on all connections that have a clone of them.
     #[must_use]
     pub fn new(each_bytes: usize, total_bytes: usize) -> Self {
         let arriving = Arc::new(Semaphore::new(total_bytes.min(Semaphore::MAX_PERMITS)));
@@ -106,7 +106,8 @@ pub struct Call {
     pub body: Bytes,
     /// The client on whose behalf a node asks.
     pub client: Option<ForwardedClient>,
-    /// False for Produce with `acks=0`, whose answer is empty and arrives once the request is written.
+    /// Whether the peer responds. False for Produce with `acks=0`, whose result is empty and arrives once it is
+    /// written.
     pub expects_response: bool,
 }
 
@@ -134,7 +135,7 @@ pub struct ClientResponse {
     pub body: Bytes,
     /// The version of the body.
     pub version: i16,
-    /// The offset in the metadata that includes everything that the response reveals or promises, if the sender tells.
+    /// The metadata offset that includes everything that the response reveals or promises, if the sender reports it.
     pub metadata_offset: Option<i64>,
 }
 
@@ -221,8 +222,8 @@ impl Client {
             credentials,
             expected_node,
         } = options;
-
         let mut client = Self::start(stream, client_id, is_node, limits, runtime);
+
         let has_expectation = expected_node.is_some();
         client.versions = Arc::new(versions::negotiate(&client, expected_node, deadline).await?);
         client.is_unconfirmed =
@@ -269,7 +270,7 @@ impl Client {
         self.peer_address
     }
 
-    /// The number of bytes that have arrived. It tells a slow response from a silent peer.
+    /// The number of bytes that have arrived. It distinguishes a slow response from a silent peer.
     #[must_use]
     pub fn received_bytes(&self) -> usize {
         self.queue.received_bytes()
@@ -292,7 +293,6 @@ impl Client {
         ];
 
         let mut is_elsewhere = false;
-
         if self.is_unconfirmed {
             response.visit_errors(&mut |code| {
                 is_elsewhere |= ELSEWHERE.iter().any(|error| error.code() == code)
@@ -360,10 +360,9 @@ impl Client {
         request: &Q,
         deadline: Instant,
     ) -> Result<Q::Response, CallError> {
-        Ok(self
-            .call(Call::new(request, self.version_of::<Q>()?), deadline)
-            .await?
-            .decode()?)
+        let call = Call::new(request, self.version_of::<Q>()?);
+        let response = self.call(call, deadline).await?;
+        Ok(response.decode()?)
     }
 
     /// Sends an encoded request, and waits for its response until `deadline`.
@@ -426,6 +425,7 @@ impl Client {
         timeout_at(deadline, queuing)
             .await
             .map_err(|_| CallError::TimedOut)??;
+
         Ok(PendingClientResponse {
             answer,
             queue: self.queue.clone(),

@@ -21,13 +21,13 @@ pub struct Connection {
     listener_name: Arc<str>,
     peer: Arc<Peer>,
     local_address: SocketAddr,
-    /// See [`Connection::remember`].
+    /// What the service remembers about the connection. See [`Connection::remember`].
     memory: OnceLock<Box<dyn Any + Send + Sync>>,
-    /// Counts the frames that had to wait behind others. Created by the first request that wants to know.
+    /// Counts the frames that had to wait for earlier ones. Created by the first request that wants to know.
     waiting_frames: OnceLock<watch::Sender<u64>>,
     follows_records: AtomicBool,
     has_carried_records: AtomicBool,
-    /// One value of each type. There are few.
+    /// The values of [`Connection::keep`], one of each type. There are few.
     kept: Mutex<Vec<(TypeId, Box<dyn Any + Send>)>>,
     /// The unread responses of all connections, if the memory of the node is limited.
     pub(crate) unsent: Option<Arc<HeldMemory>>,
@@ -96,7 +96,7 @@ impl Connection {
         memory.downcast_ref().expect("a service remembers one type")
     }
 
-    /// Resolves once another frame has arrived behind the request that calls this, which must do so in its first stage.
+    /// Resolves once another frame has arrived after the request that calls this, which must do so in its first stage.
     /// A request that waits for news may then answer without any, so that it does not hold up the next one. Also
     /// resolves if the connection only waits for this request in order to close.
     pub fn next_frame(&self) -> impl Future<Output = ()> + Send + 'static {
@@ -142,7 +142,6 @@ impl Connection {
         let is_for_records = api_key.is_some_and(|key| FOR_RECORDS.contains(&key));
         self.follows_records
             .store(is_for_records, Ordering::Relaxed);
-
         if is_for_records {
             self.has_carried_records.store(true, Ordering::Relaxed);
         }
@@ -153,6 +152,7 @@ impl Connection {
     pub fn keep<T: Any + Send>(&self, value: T) {
         let kind = TypeId::of::<T>();
         let value = Box::new(value);
+
         let mut kept = self.kept.lock();
         let replaced = match kept.iter_mut().find(|(known, _)| *known == kind) {
             Some((_, earlier)) => Some(std::mem::replace(earlier, value)),
@@ -162,12 +162,12 @@ impl Connection {
             }
         };
 
-        // What it does when it is dropped may take long, or keep another value.
+        // The lock goes first, because dropping the replaced value may take long, or keep another value.
         drop(kept);
         drop(replaced);
     }
 
-    /// Unique within the process, and never reused.
+    /// The id of the connection, which is unique within the process and never reused.
     #[must_use]
     pub fn id(&self) -> u64 {
         self.id

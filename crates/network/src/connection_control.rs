@@ -18,7 +18,7 @@ pub(crate) struct Traffic {
     pub(crate) sent_bytes: AtomicU64,
 }
 
-/// One per connection, shared by its task and the server.
+/// The state of one connection that its task and the server share.
 #[derive(Debug)]
 pub(crate) struct ConnectionControl {
     draining: AtomicBool,
@@ -123,7 +123,8 @@ impl ConnectionControl {
     }
 }
 
-/// Only the connection's task counts, so it needs no atomic addition, which would cost as much as a lock.
+/// Adds to a counter of the connection. Only its task counts, so it needs no atomic addition, which would cost as much
+/// as a lock.
 fn add_as_only_writer(counter: &AtomicU64, amount: usize) {
     counter.store(
         counter.load(Ordering::Relaxed).wrapping_add(amount as u64),

@@ -45,23 +45,24 @@ pub struct ConnectionLimits {
 /// The memory for all connections of a node whose memory is limited, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConnectionMemory {
-    /// For requests until their records are dropped. Above it, producers wait in line.
+    /// The memory for requests until their records are dropped. Above it, producers wait in line.
     pub requests_bytes: usize,
-    /// For the incomplete requests of connections that make no progress. Above it, they keep their part of
+    /// The memory for the incomplete requests of connections that make no progress. Above it, they keep their part of
     /// `requests_bytes`.
     pub paused_requests_bytes: usize,
-    /// For requests of other APIs than Produce while `requests_bytes` is used up. Above it, they wait, too.
+    /// The memory for requests other than Produce while `requests_bytes` is used up. Above it, they wait, too.
     pub urgent_requests_bytes: usize,
-    /// For requests that wait for their response. Above it, the requests of a connection no longer overlap.
+    /// The memory for requests that wait for their response. Above it, the requests of a connection no longer overlap.
     pub pending_requests_bytes: usize,
-    /// For the buffers of sockets, beyond the least size that each one gets.
+    /// The memory for the buffers of sockets, beyond the minimum size that each one gets.
     pub sockets_bytes: usize,
 }
 
-/// More than unsent responses ever need if peers read them. Records do not count: they stay in their files.
+/// The default limit for unsent responses, which is more than they ever need if peers read them. Records do not count:
+/// they stay in their files.
 const UNSENT_RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// More than the large batches in transit at any one time need.
+/// The default limit for incomplete requests, which is more than the large batches in transit at any one time need.
 const UNFINISHED_REQUEST_BYTES_MAX: usize = 512 * 1024 * 1024;
 
 impl Default for ConnectionLimits {

@@ -26,37 +26,37 @@ use crate::socket_memory::{BULK_BYTES, SocketShare};
 /// The minimum cost of a frame when a turn's size is counted in bytes, so that many tiny frames
 /// do not make a long turn.
 const FRAME_COST_MIN_BYTES: usize = 512;
-/// A turn takes no more frames once its responses reach this size.
+/// The size of a turn's responses from which it takes no more frames.
 const TURN_RESPONSE_BYTES: usize = 1024 * 1024;
 /// The maximum number of pending requests per connection.
 const PENDING_MAX: usize = 512;
-/// No further request starts while the frames of pending requests total this size, because the
-/// requests may hold on to them.
+/// The total size of the frames of pending requests from which no further request starts, because the requests may
+/// hold on to their frames.
 const PENDING_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// How long a TLS handshake may take. Even the slowest network needs less, and a peer that only connects must not hold
 /// the connection for as long as an idle client may.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 
-/// Unsent responses and incomplete requests below this size are ignored.
+/// The size below which unsent responses and incomplete requests are ignored.
 const HELD_SMALL_BYTES: usize = 64 * 1024;
 /// How often to check whether memory held on behalf of peers is running low.
-const HELD_LOOK: Duration = Duration::from_secs(1);
+const HELD_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a peer may read nothing, or send slowly, while that memory is running low.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// A request of which less arrives between two looks gives its memory to those who wait, until so much more has
-/// arrived.
+/// The progress that a request must make between two checks. If less of it arrives, it gives its memory to waiting
+/// connections, until this many more bytes have arrived.
 const PROGRESS_BYTES: usize = 16 * 1024;
-/// At how many looks others may be waiting for memory while one request arrives. By then, the default
-/// `request.timeout.ms` of its client has passed. Looks are counted instead of time, because a pause of this process is
-/// not the fault of the peer.
-const DELAYING_LOOKS_MAX: u32 = 30;
-/// About the memory of a pending request, in addition to a share of its size that stands for its partitions.
+/// The number of checks at which others may be waiting for memory while one request arrives. By then, the default
+/// `request.timeout.ms` of its client has passed. Checks are counted instead of time, because a pause of this process
+/// is not the fault of the peer.
+const DELAYING_CHECKS_MAX: u32 = 30;
+/// The approximate memory of a pending request, in addition to a share of its size that stands for its partitions.
 const PENDING_COST_BYTES: usize = 1024;
 const PENDING_SIZE_DIVISOR: usize = 16;
-/// How long a request waits before it looks again whether there is memory for its response.
+/// How long a request waits before it checks again whether there is memory for its response.
 pub const RESPONSE_MEMORY_WAIT: Duration = Duration::from_millis(100);
-/// A peer that sends this many bytes per second is not considered slow.
+/// The number of bytes per second from which a peer is not considered slow.
 const BRISK_BYTES: u128 = 256 * 1024;
 
 /// The connection's shares of the memory held on behalf of peers.
@@ -65,7 +65,7 @@ pub(crate) struct HeldShares {
     pub(crate) unsent: HeldShare,
     /// Requests that have not been received completely.
     pub(crate) unfinished: HeldShare,
-    /// `None` unless the memory of the node is limited.
+    /// The further shares on a node whose memory is limited.
     pub(crate) limited: Option<Box<LimitedShares>>,
 }
 
@@ -132,7 +132,7 @@ pub(crate) struct ConnectionTask<S> {
     control: Arc<ConnectionControl>,
     stream: Box<dyn ByteStream>,
     input: FrameBuffer,
-    /// In request order. The first is never ready while the task waits.
+    /// The pending requests, in their order. The first is never ready while the task waits.
     pending: VecDeque<PendingRequest>,
     /// Whether all pending requests allow overlapping.
     pending_overlaps: bool,
@@ -147,10 +147,10 @@ pub(crate) struct ConnectionTask<S> {
     unsent_since: Option<Instant>,
     /// When the current large request began to arrive.
     unfinished_since: Option<Instant>,
-    /// How much of it had arrived at the last look.
-    looked_bytes: usize,
-    /// At how many looks others were waiting for memory while it arrived.
-    delaying_looks: u32,
+    /// How much of the current request had arrived at the last check.
+    checked_bytes: usize,
+    /// The number of checks at which others were waiting for memory while the current request arrived.
+    delaying_checks: u32,
     /// If set, no more frames are taken, and the connection closes once all pending requests are answered.
     ending: Option<CloseReason>,
     /// Whether the next frame, or the end of the connection, has been reported to the requests that it waits for.
@@ -191,8 +191,8 @@ impl<S: Service> ConnectionTask<S> {
             held_timer: None,
             unsent_since: None,
             unfinished_since: None,
-            looked_bytes: 0,
-            delaying_looks: 0,
+            checked_bytes: 0,
+            delaying_checks: 0,
             ending: None,
             is_next_reported: false,
             throttled_until: None,
@@ -252,7 +252,7 @@ impl<S: Service> ConnectionTask<S> {
                         .authenticate(Session::of(Principal::new(Principal::USER, name)));
                 }
 
-                // It measured the handshake.
+                // The timer was for the handshake.
                 if self.idle_timer.take().is_some() {
                     self.last_active = Instant::now();
                 }
@@ -276,7 +276,6 @@ impl<S: Service> ConnectionTask<S> {
         let timer = self
             .idle_timer
             .get_or_insert_with(|| Box::pin(tokio::time::sleep_until(end)));
-
         timer.as_mut().poll(context).map(|()| {
             Err(CloseReason::HandshakeFailed(format!(
                 "not complete after {} seconds",
@@ -297,14 +296,15 @@ impl<S: Service> ConnectionTask<S> {
             loop {
                 let frame = self.input.take(head);
                 self.is_next_reported = false;
-
                 let request = StartedRequest {
                     head,
                     at: self.last_active,
                 };
+
                 self.unfinished_since = None;
-                self.looked_bytes = 0;
-                self.delaying_looks = 0;
+                self.checked_bytes = 0;
+                self.delaying_checks = 0;
+
                 cost += head.size_bytes.max(FRAME_COST_MIN_BYTES);
                 self.spent += FRAME_COST_MIN_BYTES;
                 gathers |= self.overlaps(head);
@@ -369,24 +369,31 @@ impl<S: Service> ConnectionTask<S> {
             .await;
         }
 
-        if let Some(limited) = &mut self.held.limited {
-            // The first one may always start, so it must not keep those of other connections from overlapping.
-            let further = self.pending.len().saturating_sub(1);
-            let size_bytes = self.pending_bytes
-                - self
-                    .pending
-                    .front()
-                    .map_or(0, |first| first.request.head.size_bytes);
+        self.count_pending_memory();
+    }
 
-            let ready_bytes: usize = self
-                .pending
-                .iter()
-                .map(PendingRequest::response_bytes)
-                .sum();
-            limited.pending.set(
-                further * PENDING_COST_BYTES + size_bytes / PENDING_SIZE_DIVISOR + ready_bytes,
-            );
-        }
+    /// Updates the connection's share of the memory for pending requests, if that is limited.
+    fn count_pending_memory(&mut self) {
+        let Some(limited) = &mut self.held.limited else {
+            return;
+        };
+
+        // The first request may always start, so it must not keep those of other connections from overlapping.
+        let further = self.pending.len().saturating_sub(1);
+        let first_bytes = self
+            .pending
+            .front()
+            .map_or(0, |first| first.request.head.size_bytes);
+        let size_bytes = self.pending_bytes - first_bytes;
+        let ready_bytes: usize = self
+            .pending
+            .iter()
+            .map(PendingRequest::response_bytes)
+            .sum();
+
+        limited
+            .pending
+            .set(further * PENDING_COST_BYTES + size_bytes / PENDING_SIZE_DIVISOR + ready_bytes);
     }
 
     /// Whether the pending requests of all connections take so much memory that this one must finish its own first.
@@ -424,23 +431,23 @@ impl<S: Service> ConnectionTask<S> {
             return None;
         }
 
-        match self.input.head() {
-            Ok(Some(head))
-                if self.held.limited.is_some()
-                    && waits_from(head)
-                        .is_some_and(|pressure| self.held.unsent.shortage() >= pressure) =>
-            {
-                self.throttled_until = Some(Instant::now() + RESPONSE_MEMORY_WAIT);
-                None
-            }
-            Ok(head) => head.filter(|head| {
-                self.pending.is_empty() || (self.pending_overlaps && self.overlaps(*head))
-            }),
+        let head = match self.input.head() {
+            Ok(head) => head?,
             Err(InvalidFrameSize(size_bytes)) => {
                 self.ending = Some(CloseReason::InvalidFrameSize { size_bytes });
-                None
+                return None;
             }
+        };
+
+        let lacks_response_memory = self.held.limited.is_some()
+            && waits_from(head).is_some_and(|pressure| self.held.unsent.shortage() >= pressure);
+        if lacks_response_memory {
+            self.throttled_until = Some(Instant::now() + RESPONSE_MEMORY_WAIT);
+            return None;
         }
+
+        let may_start = self.pending.is_empty() || (self.pending_overlaps && self.overlaps(head));
+        may_start.then_some(head)
     }
 
     fn overlaps(&self, head: FrameHead) -> bool {
@@ -461,7 +468,7 @@ impl<S: Service> ConnectionTask<S> {
             pending.poll(context);
         }
 
-        // Read once for all responses that became ready together.
+        // The clock is read once for all responses that became ready together.
         let mut now = None;
         while self
             .pending
@@ -536,11 +543,8 @@ impl<S: Service> ConnectionTask<S> {
             self.output.is_short_of_memory = self.held.unsent.shortage() != MemoryPressure::None;
 
             // Followers are few, and replication must not be slowed by the number of consumers.
-            if let Some(limited) = self
-                .held
-                .limited
-                .as_mut()
-                .filter(|_| !self.output.serves_follower())
+            if !self.output.serves_follower()
+                && let Some(limited) = &mut self.held.limited
             {
                 limited.sending.carries(
                     self.output.size_bytes().min(TURN_BYTES),
@@ -549,40 +553,7 @@ impl<S: Service> ConnectionTask<S> {
                 self.output.is_short_of_memory |= limited.sending.is_small();
             }
 
-            let sent =
-                poll_fn(
-                    |context| match self.output.poll_send(self.stream.as_mut(), context) {
-                        Poll::Ready(Ok(sent)) => Poll::Ready(Ok(sent)),
-                        Poll::Ready(Err(SendError::Stream(error))) => {
-                            Poll::Ready(Err(failed(&error)))
-                        }
-                        Poll::Ready(Err(SendError::Region(error))) => {
-                            Poll::Ready(Err(CloseReason::RegionFailed(error)))
-                        }
-                        Poll::Pending => {
-                            self.spent = 0;
-                            self.input.set_aside(0);
-
-                            if self.held.limited.is_some() {
-                                poll_all(&mut self.pending, context);
-                            }
-
-                            // Parts of files may have been read meanwhile.
-                            self.held.unsent.set(self.output.memory_bytes());
-
-                            let unsent_bytes = self.output.size_bytes();
-
-                            if self.poll_not_reading(context).is_ready() {
-                                return Poll::Ready(Err(CloseReason::NotReading { unsent_bytes }));
-                            }
-
-                            self.poll_idle(context)
-                                .map(|()| Err(CloseReason::IdleInResponse { unsent_bytes }))
-                        }
-                    },
-                )
-                .await?;
-
+            let sent = poll_fn(|context| self.poll_send(context)).await?;
             self.last_active = Instant::now();
             self.control.sent(sent, self.last_active);
             self.spent += sent;
@@ -598,22 +569,48 @@ impl<S: Service> ConnectionTask<S> {
         Ok(())
     }
 
+    /// Sends some of the output. While the peer does not read, checks whether the connection has to be closed.
+    fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<Result<usize, CloseReason>> {
+        if let Poll::Ready(sent) = self.output.poll_send(self.stream.as_mut(), context) {
+            return Poll::Ready(sent.map_err(|error| match error {
+                SendError::Stream(error) => failed(&error),
+                SendError::Region(error) => CloseReason::RegionFailed(error),
+            }));
+        }
+
+        self.spent = 0;
+        self.input.set_aside(0);
+        if self.held.limited.is_some() {
+            poll_all(&mut self.pending, context);
+        }
+
+        // Parts of files may have been read meanwhile.
+        self.held.unsent.set(self.output.memory_bytes());
+
+        let unsent_bytes = self.output.size_bytes();
+        if self.poll_not_reading(context).is_ready() {
+            return Poll::Ready(Err(CloseReason::NotReading { unsent_bytes }));
+        }
+
+        self.poll_idle(context)
+            .map(|()| Err(CloseReason::IdleInResponse { unsent_bytes }))
+    }
+
     /// Ready when the peer has read nothing for longer than the memory available for unsent responses permits.
     fn poll_not_reading(&mut self, context: &mut Context<'_>) -> Poll<()> {
         // With limited memory, responses wait instead of piling up, so that closing connections is the last resort.
         let is_limited = self.held.limited.is_some();
-        if self.output.memory_bytes()
-            < if is_limited {
-                HELD_SMALL_BYTES / 4
-            } else {
-                HELD_SMALL_BYTES
-            }
-        {
+        let small_bytes = if is_limited {
+            HELD_SMALL_BYTES / 4
+        } else {
+            HELD_SMALL_BYTES
+        };
+        if self.output.memory_bytes() < small_bytes {
             return Poll::Pending;
         }
 
         let since = *self.unsent_since.get_or_insert_with(Instant::now);
-        while self.poll_held_look(since, context).is_ready() {
+        while self.poll_held_check(since, context).is_ready() {
             let patience = match self.held.unsent.shortage() {
                 MemoryPressure::None => continue,
                 MemoryPressure::Some if is_limited => continue,
@@ -641,37 +638,34 @@ impl<S: Service> ConnectionTask<S> {
                 .input
                 .memory()
                 .is_some_and(RequestShare::may_delay_others);
-
-        if held_bytes == 0 && !is_reserved
-            || self.input.memory().is_some_and(RequestShare::is_waiting)
-        {
+        let is_waiting = self.input.memory().is_some_and(RequestShare::is_waiting);
+        if (held_bytes == 0 && !is_reserved) || is_waiting {
             self.unfinished_since = None;
             self.held_timer.take_if(|timer| timer.is_elapsed());
             return Poll::Pending;
         }
 
         let since = *self.unfinished_since.get_or_insert_with(Instant::now);
-        while self.poll_held_look(since, context).is_ready() {
+        while self.poll_held_check(since, context).is_ready() {
             let took = since.elapsed();
             let is_brisk = held_bytes as u128 * 1000 >= BRISK_BYTES * took.as_millis();
-            let before = std::mem::replace(&mut self.looked_bytes, self.input.held_bytes());
+            let before = std::mem::replace(&mut self.checked_bytes, self.input.held_bytes());
 
             if self.input.memory().is_some_and(RequestShare::delays_others) {
-                self.delaying_looks += 1;
-                if self.looked_bytes < before + PROGRESS_BYTES {
+                self.delaying_checks += 1;
+                if self.checked_bytes < before + PROGRESS_BYTES {
                     self.input.set_aside(PROGRESS_BYTES);
                 }
             }
 
             let is_given_up = match self.held.unfinished.shortage() {
-                _ if self.delaying_looks > DELAYING_LOOKS_MAX => true,
+                _ if self.delaying_checks > DELAYING_CHECKS_MAX => true,
                 _ if held_bytes == 0 => false,
                 MemoryPressure::None => false,
                 MemoryPressure::Some => took >= PATIENCE && !is_brisk,
                 MemoryPressure::Severe => !is_brisk,
                 MemoryPressure::Extreme => true,
             };
-
             if is_given_up {
                 return Poll::Ready(());
             }
@@ -689,15 +683,15 @@ impl<S: Service> ConnectionTask<S> {
     }
 
     /// Ready when it is time to check for a memory shortage: periodically, starting from `since`.
-    fn poll_held_look(&mut self, since: Instant, context: &mut Context<'_>) -> Poll<()> {
-        let first = since + HELD_LOOK;
+    fn poll_held_check(&mut self, since: Instant, context: &mut Context<'_>) -> Poll<()> {
+        let first = since + HELD_CHECK_INTERVAL;
         let timer = self
             .held_timer
             .get_or_insert_with(|| Box::pin(tokio::time::sleep_until(first)));
         while timer.as_mut().poll(context).is_ready() {
             let now = Instant::now();
             if now >= first {
-                timer.as_mut().reset(now + HELD_LOOK);
+                timer.as_mut().reset(now + HELD_CHECK_INTERVAL);
                 return Poll::Ready(());
             }
 
@@ -730,10 +724,9 @@ impl<S: Service> ConnectionTask<S> {
 
         // While a frame is waiting to start, nothing more is read: further requests queue in the peer's own buffer.
         let has_next = !matches!(self.input.head(), Ok(None));
-        if (has_next || self.ending.is_some())
-            && !self.pending.is_empty()
-            && !std::mem::replace(&mut self.is_next_reported, true)
-        {
+        let holds_up = (has_next || self.ending.is_some()) && !self.pending.is_empty();
+        if holds_up && !self.is_next_reported {
+            self.is_next_reported = true;
             self.connection.frame_waits();
         }
 
@@ -807,7 +800,7 @@ impl<S: Service> ConnectionTask<S> {
         let is_read = reads && self.ending.is_none();
         if !is_read && !self.pending.is_empty() && self.stream.poll_reset(context).is_ready() {
             // While only a throttle is pending, this is not checked: a peer that needs no responses (acks=0) may have
-            // closed the connection behind requests that are still to be read.
+            // closed the connection after requests that are still to be read.
             return Poll::Ready(Err(CloseReason::PeerClosed));
         }
 
@@ -817,7 +810,7 @@ impl<S: Service> ConnectionTask<S> {
         // one with unread requests is idle, as in Kafka: they hide whether the client has gone.
         let is_awaited =
             !self.pending.is_empty() && !matches!(self.ending, Some(CloseReason::PeerClosed));
-        if is_awaited || waits_for_memory && self.held.limited.is_some() {
+        if is_awaited || (waits_for_memory && self.held.limited.is_some()) {
             self.last_active = Instant::now();
         }
 

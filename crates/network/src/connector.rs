@@ -28,10 +28,10 @@ const HANDSHAKES_ALONE: Duration = Duration::from_secs(1);
 /// The time after which the name is looked up again, and its addresses get further attempts. The system repeats the
 /// packets of an attempt ever more rarely, so that a new one succeeds sooner after an outage.
 const UNTIL_NEXT_LOOKUP: Duration = Duration::from_secs(1);
-/// A lookup that takes longer is logged, because the requests that wait for it know only that they have timed out.
+/// The time from which a lookup is logged, because the requests that wait for it know only that they have timed out.
 const SLOW_LOOKUP: Duration = Duration::from_secs(1);
-/// A younger connection outlasts refusals. The right node refuses, too, during an election, which handshakes would
-/// prolong.
+/// The age below which a connection outlasts refusals. The right node refuses, too, during an election, which
+/// handshakes would prolong.
 const REFUSED_AGE_MIN: Duration = Duration::from_secs(2);
 /// How many avoided addresses are remembered for each name.
 const AVOIDED_MAX: usize = 16;
@@ -159,8 +159,8 @@ impl Connector {
             self.look_up(host, port).await
         };
         let mut lookup = Box::pin(look_up_later());
-        let mut connecting = FuturesUnordered::new();
 
+        let mut connecting = FuturesUnordered::new();
         let mut shaking = FuturesUnordered::new();
         let mut next_at = Instant::now();
         let mut is_late = false;
@@ -223,7 +223,6 @@ impl Connector {
         let addresses = avoided.entry(host.to_owned()).or_default();
         addresses.retain(|other| *other != address);
         addresses.push_back(address);
-
         if addresses.len() > AVOIDED_MAX {
             addresses.pop_front();
         }
@@ -293,11 +292,11 @@ fn no_name_server() -> io::Error {
 
 /// What is known about the addresses of a host while one connection is opened.
 struct Attempts<E> {
-    /// Those of the last lookup.
+    /// The addresses of the last lookup.
     addresses: Vec<SocketAddr>,
-    /// Those that are due for an attempt.
+    /// The addresses that are due for an attempt.
     waiting: VecDeque<SocketAddr>,
-    /// Those whose handshakes are under way.
+    /// The addresses whose handshakes are under way.
     accepting: BTreeSet<SocketAddr>,
     errors: BTreeMap<SocketAddr, io::Error>,
     handshake_errors: Vec<(SocketAddr, E)>,
@@ -347,7 +346,6 @@ impl<E> Attempts<E> {
 
     fn into_error(self) -> ConnectError<E> {
         let is_any_silent = !self.have_all_failed();
-
         if let Some((_, error)) = self.handshake_errors.into_iter().next() {
             return ConnectError::Handshake(error);
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Unused capacity that may be saved up: after a pause, one second's worth of connections is accepted at once.
+/// Unused capacity that may be saved up: after a quiet time, one second's worth of connections is accepted at once.
 const BURST: Duration = Duration::from_secs(1);
 
 /// When the next connection may be accepted.

@@ -15,11 +15,11 @@ use crate::request_memory::{ReadLimit, RequestMemory, RequestShare};
 
 /// The number of bytes read, or taken as frames, after which the connection yields to others.
 pub(crate) const TURN_BYTES: usize = 256 * 1024;
-/// A turn may be longer if it then holds this many requests, which is how many a producer has in flight. Their batches
+/// The number of requests that a producer has in flight. A turn may be longer if it then holds this many. Their batches
 /// for one partition share a write, which costs more than the bytes do if each request has small batches for many
 /// partitions.
 const TURN_FRAMES: usize = 5;
-/// The limit for such a turn.
+/// The limit for a turn that is longer because of [`TURN_FRAMES`].
 const LONG_TURN_BYTES: usize = 1024 * 1024;
 /// Size of the first buffer. Most connections never fill it.
 const BUFFER_BYTES: usize = 64 * 1024;
@@ -57,7 +57,7 @@ pub(crate) struct FrameBuffer {
     /// The size of the frame that was taken last. The next one is probably like it.
     last_frame_bytes: usize,
     frame_max_bytes: usize,
-    /// Applies until the client is known.
+    /// The maximum size of a frame until the client is known.
     restricted_max_bytes: usize,
     memory: Option<RequestShare>,
 }
@@ -129,15 +129,12 @@ impl FrameBuffer {
     /// Takes the frame found by [`Self::head`].
     pub(crate) fn take(&mut self, head: FrameHead) -> Bytes {
         self.last_frame_bytes = PREFIX_BYTES + head.size_bytes;
-
         if self.block_bytes > BUFFER_BYTES {
             self.block_bytes = self.turn_bytes();
         }
 
         self.filled.advance(PREFIX_BYTES);
-
         let frame = self.filled.split_to(head.size_bytes).freeze();
-
         match &mut self.memory {
             Some(memory) => memory.attach(frame, head.api_key),
             None => frame,
@@ -152,12 +149,13 @@ impl FrameBuffer {
     /// Lets others have the memory that is reserved for the buffer, if a copy of its bytes can be set aside. The copy
     /// has room for `further_bytes`, which are read without a new reservation.
     pub(crate) fn set_aside(&mut self, further_bytes: usize) {
+        if self.filled.is_empty() {
+            return;
+        }
+
         let size_bytes = self.filled.len() + further_bytes;
-        if !self.filled.is_empty()
-            && self
-                .memory
-                .as_mut()
-                .is_some_and(|memory| memory.set_aside(size_bytes))
+        if let Some(memory) = &mut self.memory
+            && memory.set_aside(size_bytes)
         {
             self.move_to_own_buffer(size_bytes);
         }
@@ -176,6 +174,7 @@ impl FrameBuffer {
         if self.last_frame_bytes > TURN_BYTES {
             return TURN_BYTES;
         }
+
         (self.last_frame_bytes * TURN_FRAMES).clamp(TURN_BYTES, LONG_TURN_BYTES)
     }
 
@@ -236,8 +235,8 @@ impl FrameBuffer {
         }
     }
 
-    /// Reads a single byte into the empty buffer, and reserves no memory for its frame. That tells a further request
-    /// from the end of the stream, for which it returns 0.
+    /// Reads a single byte into the empty buffer, and reserves no memory for its frame. That distinguishes a further
+    /// request from the end of the stream, for which it returns 0.
     pub(crate) fn poll_first_byte(
         &mut self,
         stream: &mut dyn ByteStream,
@@ -355,7 +354,8 @@ struct FreeBuffers {
 }
 
 thread_local! {
-    /// Per thread, to avoid taking a lock for every request of a connection that sends one request at a time.
+    /// The free buffers. They are per thread, to avoid a lock for every request of a connection that sends one at a
+    /// time.
     static KEPT: RefCell<FreeBuffers> = RefCell::default();
 }
 

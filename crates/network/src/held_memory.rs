@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// By how much the limit is exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum MemoryPressure {
-    /// Not at all.
+    /// Within the limit.
     None,
     /// Above the limit.
     Some,
@@ -68,7 +68,6 @@ impl HeldShare {
     /// Updates the number of bytes that this connection holds.
     pub(crate) fn set(&mut self, held_bytes: usize) {
         let total = &self.memory.held_bytes;
-
         if held_bytes > self.held_bytes {
             total.fetch_add(held_bytes - self.held_bytes, Ordering::Relaxed);
         } else if held_bytes < self.held_bytes {

@@ -1,22 +1,34 @@
 //! Listeners and connections: framing, response order, back-pressure, zero-copy send.
 //!
-//! One task serves each connection. It waits for readability without owning a buffer, takes all complete frames that
-//! have arrived, passes each to the [`Service`], ends the turn (which processes what the frames have queued together),
-//! and sends the responses in request order with as few system calls as possible.
+//! # Main types
+//! - [`Server`] accepts connections within its [`ConnectionLimits`], and starts one task for each.
+//! - [`Service`] handles the frames, and is implemented by the broker. It sees a [`Connection`], and returns an
+//!   [`Outcome`], which usually has a [`Response`] now or later.
+//! - [`ByteStream`] and [`Acceptor`] hide the streams themselves: [`tcp`] is the live implementation, and [`simulated`]
+//!   runs under a seed.
+//! - [`Client`] is the other end, for nodes and tools. A [`Connector`] finds its address.
 //!
-//! Guarantees for every connection:
+//! # The way of a request
+//! 1. The connection's task (`connection_task.rs`) waits for readability without owning a buffer. It then reads into
+//!    one (`frame_buffer.rs`), after reserving the memory if that is limited (`request_memory.rs`).
+//! 2. It passes the complete frames that have arrived to [`Service::call`], one after another. That is one *turn*.
+//! 3. [`Service::end_turn`] processes what the frames have queued together.
+//! 4. The task sends the responses that are ready, with as few system calls as possible (`output.rs`). Large regions
+//!    of files go from the page cache to the socket, if the stream supports that.
+//!
+//! # Guarantees for every connection
 //! - Responses are sent in the order of their requests.
 //! - A request starts only when all earlier ones have been answered, unless the service allows it and all requests
-//!   still pending to overlap. No frame is taken while a response is unsent.
+//!   still pending to overlap. No turn begins while a response is unsent.
 //! - The number and size of pending requests, the read-ahead, and the unsent responses are bounded.
 //! - A misbehaving client costs one log line. Many of them cost no more than about one line per second.
 //! - A peer that closes its sending side still gets the responses to its requests, as with Kafka. When the connection
 //!   is broken, everything pending on its behalf is dropped at once.
 //!
-//! The streams themselves are behind [`ByteStream`] and [`Acceptor`]: [`tcp`] is the live implementation,
-//! [`simulated`] runs under a seed. A server interprets nothing after the size prefix except the API key and the
-//! version, which decide about overlapping and are counted. [`Client`] is the other end, for nodes and tools, and a
-//! [`Connector`] finds its address.
+//! # What this crate may not do
+//! A server interprets nothing after the size prefix except the API key and the version. They decide about overlapping
+//! and about waiting for memory, and are counted. The crate knows nothing of topics, logs or the metadata, and does no
+//! encryption: the crate `tls` wraps its streams.
 
 mod address_rates;
 mod byte_stream;

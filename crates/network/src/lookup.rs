@@ -11,7 +11,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 
-/// `None` until the lookup has ended.
+/// The result of a lookup. `None` until it has ended.
 type LookupResult = Option<Result<Vec<SocketAddr>, Arc<io::Error>>>;
 
 static RUNNING: Mutex<BTreeMap<String, watch::Receiver<LookupResult>>> =
@@ -34,13 +34,13 @@ pub async fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         .await
         .map_err(io::Error::other)?
         .clone();
-
-    let mut addresses = Vec::new();
-    for mut address in found
+    let found = found
         .transpose()
         .map_err(io::Error::other)?
-        .unwrap_or_default()
-    {
+        .unwrap_or_default();
+
+    let mut addresses = Vec::new();
+    for mut address in found {
         address.set_port(port);
         if !addresses.contains(&address) {
             addresses.push(address);

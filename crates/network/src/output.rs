@@ -11,7 +11,8 @@ use dohle_seams::workers::DiskAccess;
 use crate::byte_stream::{ByteStream, WriteHint};
 use crate::response::{Response, ResponsePart};
 
-/// Smaller regions are read and sent together with the surrounding bytes: that is cheaper than separate system calls.
+/// The size below which a region is read and sent together with the surrounding bytes, which is cheaper than separate
+/// system calls.
 const REGION_READ_BELOW_BYTES: usize = 64 * 1024;
 /// The maximum number of bytes sent from a file at once, so that one connection does not occupy a thread for long.
 const REGION_SLICE_BYTES: usize = 1024 * 1024;
@@ -44,10 +45,10 @@ impl SendError {
     fn of_sending(file: &dyn DiskFile, error: io::Error) -> Self {
         let disk =
             [rustix::io::Errno::IO, rustix::io::Errno::NXIO].map(rustix::io::Errno::raw_os_error);
-        if error
+        let is_of_disk = error
             .raw_os_error()
-            .is_some_and(|code| disk.contains(&code))
-        {
+            .is_some_and(|code| disk.contains(&code));
+        if is_of_disk {
             Self::of_region(file, &error)
         } else {
             Self::Stream(error)
@@ -160,9 +161,8 @@ impl Output {
         {
             let slice = (*size_bytes).min(REGION_SLICE_BYTES);
             let result = ready!(stream.poll_send_region(context, file.as_ref(), *position, slice));
-            if let Some(sent) =
-                result.map_err(|error| SendError::of_sending(file.as_ref(), error))?
-            {
+            let sent = result.map_err(|error| SendError::of_sending(file.as_ref(), error))?;
+            if let Some(sent) = sent {
                 if sent == 0 {
                     return Poll::Ready(Err(cut_off(file.as_ref())));
                 }
@@ -170,7 +170,6 @@ impl Output {
                 self.reads_regions = false;
                 *position += sent as u64;
                 *size_bytes -= sent;
-
                 if *size_bytes == 0 {
                     self.parts.pop_front();
                 }
@@ -202,6 +201,7 @@ impl Output {
             REGION_READ_BYTES
         };
         let bytes = read_region(file.as_ref(), *position, (*size_bytes).min(read_max))?;
+
         *position += bytes.len() as u64;
         *size_bytes -= bytes.len();
         self.memory_bytes += bytes.len();
@@ -220,12 +220,12 @@ impl Output {
         stream: &mut dyn ByteStream,
         context: &mut Context<'_>,
     ) -> Poll<Result<usize, SendError>> {
-        let target = if self.is_short_of_memory {
+        let wanted = if self.is_short_of_memory {
             SPARING_BYTES
         } else {
             GATHER_BYTES
-        }
-        .max(self.offered_bytes);
+        };
+        let target = wanted.max(self.offered_bytes);
 
         let mut gathered = 0;
         let mut count = 0;
@@ -253,7 +253,6 @@ impl Output {
         if is_cut {
             gathered = target;
         }
-
         self.offered_bytes = gathered;
 
         let mut left = gathered;
@@ -273,10 +272,9 @@ impl Output {
         let sent = if count > 1 && gathered <= COPIED_BYTES {
             let mut copied = [0; COPIED_BYTES];
             let mut rest = &mut copied[..];
-            slices[..count]
-                .iter()
-                .for_each(|slice| rest.put_slice(slice));
-
+            for slice in &slices[..count] {
+                rest.put_slice(slice);
+            }
             stream.poll_write(context, &[IoSlice::new(&copied[..gathered])], following)
         } else {
             stream.poll_write(context, &slices[..count], following)
@@ -318,6 +316,7 @@ fn read_region(file: &dyn DiskFile, position: u64, size_bytes: usize) -> Result<
     } else {
         0
     };
+
     let bytes = file.read_region(position - lead as u64, lead + size_bytes);
     let mut bytes = Bytes::from(bytes.map_err(|error| SendError::of_region(file, &error))?);
     if bytes.len() < lead + size_bytes {
@@ -328,7 +327,8 @@ fn read_region(file: &dyn DiskFile, position: u64, size_bytes: usize) -> Result<
     Ok(bytes)
 }
 
-/// The peer has already received a size that can no longer be honoured.
+/// The error for a file that ends before its region does. The peer has already received a size that can no longer be
+/// honoured.
 fn cut_off(file: &dyn DiskFile) -> SendError {
     let message = "the file ended before the end of the region to send";
     SendError::of_region(file, &io::Error::new(io::ErrorKind::UnexpectedEof, message))

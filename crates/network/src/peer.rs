@@ -19,10 +19,10 @@ pub struct ClientSoftware {
 #[derive(Debug)]
 pub(crate) struct Peer {
     pub(crate) address: SocketAddr,
-    /// Changes when the client has authenticated, and when its session is renewed.
+    /// The identity of the client. It changes when the client has authenticated, and when its session is renewed.
     pub(crate) session: RwLock<Session>,
     pub(crate) software: Mutex<Option<Arc<ClientSoftware>>>,
-    /// Set by the first request. Clients keep their ids, and comparing them would cost every request time.
+    /// The client id of the first request. Clients keep their ids, and comparing them would cost every request time.
     pub(crate) client_id: OnceLock<Box<str>>,
 }
 
@@ -36,7 +36,7 @@ impl Peer {
         }
     }
 
-    /// Empty if the client has not sent one.
+    /// The client id, which is empty if the client has not sent one.
     pub(crate) fn client_id(&self) -> &str {
         self.client_id.get().map_or("", |client_id| client_id)
     }

@@ -31,9 +31,9 @@ pub fn shortened(text: &str) -> String {
 /// How often and when an event has happened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Occurrences {
-    /// The number of times since it was last absent for an hour.
+    /// The number of times that the event has happened since it was last absent for an hour.
     pub count: u64,
-    /// The last time.
+    /// When the event has last happened.
     pub last: Instant,
 }
 
@@ -52,6 +52,7 @@ impl<E: Clone + Ord> RecentEvents<E> {
     pub fn add(&self, event: E) {
         let now = Instant::now();
         let mut events = self.0.lock();
+
         if events.len() >= EVENTS_MAX && !events.contains_key(&event) {
             let oldest = events
                 .iter()

@@ -2,7 +2,7 @@
 //!
 //! With `queued.max.request.bytes` alone, a connection reserves memory until it has read its requests, and any request
 //! may have to wait, as in Kafka. If the memory of the node is limited, the budget is *strict*: records keep their
-//! reservation until they are written, and requests of other APIs do not wait behind them.
+//! reservation until they are written, and requests of other APIs do not wait for them.
 //!
 //! A frame is reserved as a whole, so that no connection waits for this budget while it holds a part of it. A
 //! connection that makes no progress gives its reservation back, and *sets aside* what it has received, within a
@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 
 use crate::connection_limits::ConnectionMemory;
 
-/// The size prefix and the API key.
+/// The size of the size prefix and the API key.
 const HEAD_BYTES: usize = 6;
 /// Requests up to this size, other than Produce, are read even if a strict budget is exhausted. A connection has at
 /// most two of them.
@@ -41,12 +41,12 @@ struct Waiters {
 /// be read.
 #[derive(Debug)]
 pub(crate) struct RequestMemory {
-    /// Negative if the last reservation exceeded the limit.
+    /// The bytes that are left. Negative if the last reservation exceeded the limit.
     available: AtomicI64,
-    /// While this is false, the lock is not taken.
+    /// Whether any connection waits. While this is false, the lock is not taken.
     has_waiters: AtomicBool,
     waiters: Mutex<Waiters>,
-    /// `None` unless the budget is strict.
+    /// The smaller budgets. `None` unless the budget is strict.
     reserves: Option<Reserves>,
 }
 
@@ -54,9 +54,9 @@ pub(crate) struct RequestMemory {
 /// without.
 #[derive(Debug)]
 struct Reserves {
-    /// For what connections have set aside.
+    /// The budget for what connections have set aside.
     aside: Arc<RequestMemory>,
-    /// For other APIs than Produce, such as the first request of a follower, which names all its partitions.
+    /// The budget for APIs other than Produce, such as the first request of a follower, which names all its partitions.
     other_apis: Arc<RequestMemory>,
 }
 
@@ -107,7 +107,7 @@ impl RequestMemory {
         }))
     }
 
-    fn take(&self, size_bytes: usize) -> bool {
+    fn reserve_if_any_left(&self, size_bytes: usize) -> bool {
         self.available
             .fetch_update(SeqCst, SeqCst, |left| {
                 (left > 0).then(|| left - signed(size_bytes))
@@ -117,7 +117,7 @@ impl RequestMemory {
 
     /// Reserves bytes unless that would mean waiting, or passing connections that wait.
     fn try_reserve(&self, size_bytes: usize) -> bool {
-        !self.has_waiters.load(SeqCst) && self.take(size_bytes)
+        !self.has_waiters.load(SeqCst) && self.reserve_if_any_left(size_bytes)
     }
 
     /// Waits in line. Returns the number of bytes granted, which is what the first call has asked for.
@@ -159,10 +159,12 @@ impl RequestMemory {
     fn grant(&self, Waiters { line, wishes }: &mut Waiters) {
         while let Some(id) = line.front() {
             if let Some((size_bytes, waker)) = wishes.get_mut(id) {
-                if !self.take(*size_bytes) {
+                if !self.reserve_if_any_left(*size_bytes) {
                     return;
                 }
-                waker.take().into_iter().for_each(Waker::wake);
+                if let Some(waker) = waker.take() {
+                    waker.wake();
+                }
             }
 
             line.pop_front();
@@ -187,11 +189,11 @@ impl RequestMemory {
             waiters.wishes.remove(&connection_id)
         };
 
-        self.release(if let Some((granted, None)) = wish {
-            granted
-        } else {
-            0
-        });
+        let granted = match wish {
+            Some((granted, None)) => granted,
+            _ => 0,
+        };
+        self.release(granted);
     }
 }
 
@@ -246,9 +248,10 @@ pub(crate) struct RequestShare {
     memory: Arc<RequestMemory>,
     connection_id: u64,
     reservation: Option<Arc<Reservation>>,
-    /// Covers the buffer instead of `reservation`, after it was set aside.
+    /// The reservation that covers the buffer instead of `reservation`, after the buffer was set aside.
     aside: Option<Arc<Reservation>>,
-    /// The size of that buffer, until a frame is taken from it. Once it is full, the peer has shown that it goes on.
+    /// The size of the buffer that was set aside, until a frame is taken. A peer that fills it has shown that it goes
+    /// on.
     aside_bytes: usize,
     is_waiting: bool,
 }
@@ -295,6 +298,7 @@ impl RequestShare {
             .as_ref()
             .filter(|reservation| Arc::strong_count(reservation) == 1);
         let reserved = own.map_or(0, |reservation| reservation.size_bytes);
+
         let is_strict = self.memory.is_strict();
         let granted = if is_strict && frame_bytes > OVERDRAFT_BYTES_MAX {
             ReadLimit::UpTo(frame_bytes)
@@ -327,11 +331,12 @@ impl RequestShare {
         };
 
         let Some(&[.., high, low]) = held.first_chunk::<HEAD_BYTES>() else {
-            return Poll::Ready(ReadLimit::UpTo(if frame_bytes == 0 {
+            let limit = if frame_bytes == 0 {
                 HEAD_BYTES
             } else {
                 frame_bytes.min(HEAD_BYTES)
-            }));
+            };
+            return Poll::Ready(ReadLimit::UpTo(limit));
         };
 
         let is_urgent = i16::from_be_bytes([high, low]) != ApiKey::Produce.code()
@@ -373,11 +378,11 @@ impl RequestShare {
         self.reservation = None;
         self.is_waiting = true;
 
-        let granted =
-            ready!(
-                self.memory
-                    .poll_reserve(self.connection_id, size_bytes, place, context)
-            );
+        let granting = self
+            .memory
+            .poll_reserve(self.connection_id, size_bytes, place, context);
+        let granted = ready!(granting);
+
         self.is_waiting = false;
         self.hold(granted);
 
@@ -423,13 +428,13 @@ impl RequestShare {
             self.memory.forget(self.connection_id);
         }
 
-        let reserves = self
-            .memory
-            .reserves
-            .as_ref()
-            .filter(|_| self.reservation.is_some());
-        let Some(aside) = reserves.and_then(|reserves| reserves.aside.reserve_within(size_bytes))
-        else {
+        if self.reservation.is_none() {
+            return false;
+        }
+        let Some(reserves) = &self.memory.reserves else {
+            return false;
+        };
+        let Some(aside) = reserves.aside.reserve_within(size_bytes) else {
             return false;
         };
 

@@ -12,15 +12,15 @@ use std::time::Duration;
 
 use histogram::{AtomicHistogram, Histogram};
 
-/// APIs with higher keys are not Kafka's, and are not measured.
+/// The number of API keys that are measured. APIs with higher keys are not Kafka's.
 const API_KEYS: usize = 128;
-/// Requests of higher versions are counted as this one's.
+/// The highest version that is counted separately. Requests of higher versions are counted with it.
 const VERSION_MAX: usize = 31;
-/// Threads beyond this number share counters.
+/// The number of sets of counters. Threads beyond this number share them.
 const SHARDS: usize = 16;
-/// A quantile is at most a sixteenth too high.
+/// The precision of the histograms: a quantile is at most a sixteenth too high.
 const GROUPING_POWER: u8 = 4;
-/// Longer times, above 71 minutes, are counted as this one.
+/// The longest time as a power of two of microseconds. Times above these 71 minutes are counted as that long.
 const TIME_POWER: u8 = 32;
 
 /// The kinds by which requests are counted.
@@ -120,7 +120,7 @@ impl Counters {
     }
 }
 
-/// The counters of a thread. Those of an API are allocated with its first request.
+/// The counters of a thread. The counters of an API are allocated with its first request.
 struct Shard {
     clients: [OnceLock<Box<Counters>>; API_KEYS],
     replication: OnceLock<Box<Counters>>,
@@ -193,11 +193,12 @@ impl RequestTimes {
             &shard.clients[api]
         };
         let counters = counters.get_or_init(|| Box::new(Counters::new()));
-        let version = usize::try_from(version).unwrap_or(0).min(VERSION_MAX);
 
+        let version = usize::try_from(version).unwrap_or(0).min(VERSION_MAX);
         let took_us = u64::try_from(took.as_micros())
             .unwrap_or(u64::MAX)
             .min((1 << TIME_POWER) - 1);
+
         counters.by_version[version].fetch_add(1, Ordering::Relaxed);
         counters.total_us.fetch_add(took_us, Ordering::Relaxed);
         counters.times.increment(took_us).expect("within the range");
@@ -215,12 +216,11 @@ impl RequestTimes {
                 .zip(&shard.clients)
                 .filter_map(|(key, it)| Some((key, false, it.get()?)));
             for (api_key, is_replication, counters) in clients.chain(replication) {
-                all.entry(RequestKind {
+                let kind = RequestKind {
                     api_key,
                     is_replication,
-                })
-                .or_default()
-                .add(&counters.load());
+                };
+                all.entry(kind).or_default().add(&counters.load());
             }
         }
 

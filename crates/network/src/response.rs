@@ -77,7 +77,7 @@ impl fmt::Debug for Outcome {
 /// Why a connection was closed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CloseReason {
-    /// The peer closed it.
+    /// The peer closed the connection.
     #[error("the peer closed the connection")]
     PeerClosed,
     /// A request could not be decoded. The text names the request and the error.
@@ -207,7 +207,7 @@ pub struct Response {
 
 /// Size of the size prefix.
 const PREFIX_BYTES: usize = 4;
-/// Enough for small responses without growing.
+/// The initial capacity of a writer, which is enough for small responses.
 const WRITER_CAPACITY: usize = 256;
 
 impl Response {
@@ -299,12 +299,8 @@ impl Response {
     /// The size on the wire in bytes, including the size prefix.
     #[must_use]
     pub fn size_bytes(&self) -> usize {
-        self.first.len()
-            + self
-                .rest
-                .iter()
-                .map(ResponsePart::size_bytes)
-                .sum::<usize>()
+        let rest_bytes: usize = self.rest.iter().map(ResponsePart::size_bytes).sum();
+        self.first.len() + rest_bytes
     }
 
     /// The parts in order, including the size prefix.

@@ -86,7 +86,7 @@ pub(crate) struct Shared {
     memory: Option<Arc<RequestMemory>>,
     unsent: Arc<HeldMemory>,
     unfinished: Arc<HeldMemory>,
-    /// For pending requests and for sockets, if the memory of the node is limited.
+    /// The budgets for pending requests and for sockets, if the memory of the node is limited.
     limited: Option<(Arc<HeldMemory>, Arc<SocketMemory>)>,
     log: ConnectionLog,
     pub(crate) failed_logins: RecentEvents<FailedLogin>,
@@ -94,7 +94,7 @@ pub(crate) struct Shared {
     /// Notified when a connection ends or the limits change.
     changed: Notify,
     creation_rate: Mutex<CreationRate>,
-    /// `None` on a server that is never given quotas.
+    /// The rates of new connections by address. `None` on a server that is never given quotas.
     pub(crate) address_rates: Mutex<Option<AddressRates>>,
     throttled: Arc<Semaphore>,
     pub(crate) traffic: Arc<Traffic>,
@@ -105,7 +105,7 @@ pub(crate) struct Shared {
 
 #[derive(Debug, Default)]
 struct ConnectionTable {
-    /// No more connections may be added.
+    /// Whether no more connections may be added.
     closed: bool,
     connections: BTreeMap<u64, Entry>,
     per_address: BTreeMap<IpAddr, usize>,
@@ -116,9 +116,9 @@ struct ConnectionTable {
 struct Entry {
     listener: Arc<str>,
     control: Arc<ConnectionControl>,
-    /// Set together with `abort`.
+    /// The client, which is set together with `abort`.
     peer: Option<Arc<Peer>>,
-    /// Set once the task has been spawned.
+    /// The handle of the connection's task, once that has been spawned.
     abort: Option<AbortHandle>,
 }
 
@@ -141,6 +141,7 @@ impl Drop for Slot {
         count_down(&mut table.per_address, &self.address);
         count_down(&mut table.per_listener, &self.listener);
         drop(table);
+
         self.shared.changed.notify_waiters();
     }
 }
@@ -170,7 +171,6 @@ impl Server {
             )),
             None => limits.queued_request_bytes_max.map(RequestMemory::new),
         };
-
         let memory = memory.map(Arc::new);
         let unsent = Arc::new(HeldMemory::new(limits.unsent_response_bytes_max));
         let unfinished = Arc::new(HeldMemory::new(limits.unfinished_request_bytes_max));
@@ -280,17 +280,13 @@ impl Server {
             entry.control.drain();
         }
 
-        if tokio::time::timeout(grace, self.shared.all_ended())
-            .await
-            .is_err()
-        {
+        let ended = tokio::time::timeout(grace, self.shared.all_ended()).await;
+        if ended.is_err() {
             tracing::info!("closing connections with pending requests");
             self.shared.abort_all();
 
-            if tokio::time::timeout(ABORT_PATIENCE, self.shared.all_ended())
-                .await
-                .is_err()
-            {
+            let ended = tokio::time::timeout(ABORT_PATIENCE, self.shared.all_ended()).await;
+            if ended.is_err() {
                 tracing::warn!("a connection waits for a disk; shutting down anyway");
             }
         }
@@ -305,9 +301,8 @@ impl LiveLimits {
     /// Replaces the quotas of addresses, and keeps their use so far. The window of the first call stays in effect.
     pub fn set_address_quotas(&self, quotas: AddressQuotas, window: QuotaWindow) {
         if let Some(shared) = self.0.upgrade() {
-            shared
-                .address_rates
-                .lock()
+            let mut rates = shared.address_rates.lock();
+            rates
                 .get_or_insert_with(|| AddressRates::new(window))
                 .quotas = quotas;
         }
@@ -363,7 +358,6 @@ impl Shared {
         // New connections wait for the lock, so the descriptions are made without it.
         let entries: Vec<_> = {
             let table = self.table.lock();
-
             let parts = |it: &Entry| {
                 Some((
                     Arc::clone(&it.listener),
@@ -371,7 +365,6 @@ impl Shared {
                     Arc::clone(&it.control),
                 ))
             };
-
             table.connections.values().filter_map(parts).collect()
         };
 
@@ -473,7 +466,7 @@ impl<S: Service> AcceptTask<S> {
                     };
 
                     self.wait_for_rate().await;
-                    self.take(stream).await;
+                    self.admit(stream).await;
                 }
                 Err(error) if is_of_one_connection(&error) => {
                     tracing::debug!(listener = &*self.name, %error, "a connection was gone before it was accepted");
@@ -521,7 +514,6 @@ impl<S: Service> AcceptTask<S> {
             .lock()
             .as_mut()
             .map(|rates| rates.admit(address, is_protected));
-
         let Some(Err(delay)) = admission else {
             return Some(stream);
         };
@@ -552,8 +544,10 @@ impl<S: Service> AcceptTask<S> {
         };
 
         let of_listener = of_listener.map(|rate| self.creation_rate.lock().take(rate, now));
-        let of_all = of_all.filter(|_| !is_protected);
-        let of_all = of_all.map(|rate| self.shared.creation_rate.lock().take(rate, now));
+        let of_all = match of_all {
+            Some(rate) if !is_protected => Some(self.shared.creation_rate.lock().take(rate, now)),
+            _ => None,
+        };
 
         // `None` is less than any `Some`.
         if let Some(until) = of_listener.max(of_all)
@@ -564,9 +558,10 @@ impl<S: Service> AcceptTask<S> {
     }
 
     /// Serves a connection as soon as the limits permit it.
-    async fn take(&self, stream: Box<dyn ByteStream>) {
+    async fn admit(&self, stream: Box<dyn ByteStream>) {
         let address = stream.peer_address().ip();
         let control = Arc::new(ConnectionControl::new(Arc::clone(&self.shared.traffic)));
+
         let mut place = self.try_place(address, &control);
         if matches!(place, Err(AdmissionError::NoRoom)) {
             self.shared.log.waiting(&self.name);
@@ -619,8 +614,8 @@ impl<S: Service> AcceptTask<S> {
             peer: None,
             abort: None,
         };
-
         table.connections.insert(id, entry);
+
         Ok(Slot {
             shared: Arc::clone(&self.shared),
             id,
@@ -638,18 +633,16 @@ impl<S: Service> AcceptTask<S> {
             let limits = self.shared.limits.read();
             (limits.idle_max, limits.request_size_max_bytes)
         };
+
         let mut connection = Connection::new(
             id,
             Arc::clone(&self.name),
             peer_address,
             stream.local_address(),
         );
-
-        connection.unsent = self
-            .shared
-            .limited
-            .is_some()
-            .then(|| Arc::clone(&self.shared.unsent));
+        if self.shared.limited.is_some() {
+            connection.unsent = Some(Arc::clone(&self.shared.unsent));
+        }
 
         let peer = Arc::clone(connection.peer());
         let listed_peer = Arc::clone(connection.peer());
@@ -707,6 +700,7 @@ impl<S: Service> AcceptTask<S> {
             .runtime
             .spawn(rescuable(serving.instrument(span)))
             .abort_handle();
+
         let mut table = self.shared.table.lock();
         if table.closed {
             drop(table);

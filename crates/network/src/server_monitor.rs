@@ -18,21 +18,21 @@ use crate::server::{NetworkCounters, Shared};
 /// An open connection.
 #[derive(Clone, Debug)]
 pub struct ConnectionDescription {
-    /// The name of its listener.
+    /// The name of the connection's listener.
     pub listener: Arc<str>,
     /// The client's address.
     pub address: IpAddr,
     /// The client's principal. It is the anonymous one before a login.
     pub principal: Principal,
-    /// The client id of its first request, [`shortened`]. Empty if there was none.
+    /// The client id of the connection's first request, [`shortened`]. Empty if there was none.
     pub client_id: String,
     /// The client's name and version, if it has sent them.
     pub software: Option<Arc<ClientSoftware>>,
-    /// When it was accepted.
+    /// When the connection was accepted.
     pub opened: Instant,
     /// When bytes were last received or sent.
     pub last_active: Instant,
-    /// When its latest throttle ends or has ended.
+    /// When the connection's latest throttle ends or has ended.
     pub throttled_until: Option<Instant>,
     /// The bytes received from the client.
     pub received_bytes: u64,
@@ -62,13 +62,13 @@ impl ConnectionDescription {
 /// A connection that was closed because its TLS handshake or its SASL login has failed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FailedLogin {
-    /// The name of its listener.
+    /// The name of the connection's listener.
     pub listener: Arc<str>,
     /// The client's address.
     pub address: IpAddr,
-    /// The client id of its first request, [`shortened`]. Empty if there was none.
+    /// The client id of the connection's first request, [`shortened`]. Empty if there was none.
     pub client_id: String,
-    /// Why it has failed.
+    /// Why the handshake or the login has failed.
     pub reason: String,
 }
 

@@ -210,15 +210,15 @@ impl SimulatedNetwork {
             .cloned()
             .ok_or(io::ErrorKind::ConnectionRefused)?;
         let mut backlog = backlog.lock();
-        state.clients = state.clients.wrapping_add(1);
 
+        state.clients = state.clients.wrapping_add(1);
         let client = SocketAddr::new(client, CLIENT_PORT_FIRST.wrapping_add(state.clients));
         let there = Arc::<Mutex<Pipe>>::default();
         let back = Arc::<Mutex<Pipe>>::default();
+
         state
             .connections
             .retain(|connection| connection.pipes.iter().any(|pipe| !pipe.lock().is_over()));
-
         let pipes = [Arc::clone(&there), Arc::clone(&back)];
         let client_ip = client.ip();
         let server_ip = backlog.address.ip();
@@ -244,7 +244,6 @@ impl SimulatedNetwork {
         backlog
             .waiting
             .push_back(end(&there, &back, server, client));
-
         if let Some(waker) = backlog.waker.take() {
             waker.wake();
         }
@@ -273,11 +272,11 @@ impl SimulatedNetwork {
     /// Breaks all connections of a listener, like a failing router: both ends get an error at once.
     pub fn reset_connections(&self, listener: &str) {
         let state = self.state.lock();
-        for connection in state
+        let connections = state
             .connections
             .iter()
-            .filter(|connection| connection.listener == listener)
-        {
+            .filter(|connection| connection.listener == listener);
+        for connection in connections {
             for pipe in &connection.pipes {
                 pipe.lock().reset();
             }
@@ -385,11 +384,10 @@ impl Pipe {
     }
 
     fn wake(&mut self) {
-        self.reader
-            .take()
-            .into_iter()
-            .chain(self.writer.take())
-            .for_each(Waker::wake);
+        let wakers = [self.reader.take(), self.writer.take()];
+        for waker in wakers.into_iter().flatten() {
+            waker.wake();
+        }
     }
 
     fn is_over(&self) -> bool {
@@ -418,7 +416,7 @@ pub struct SimulatedStream {
     outgoing: Arc<Mutex<Pipe>>,
     local_address: SocketAddr,
     peer_address: SocketAddr,
-    /// Fires when the next piece arrives.
+    /// The timer that fires when the next piece arrives.
     arrival: Option<Pin<Box<Sleep>>>,
 }
 
@@ -505,13 +503,11 @@ impl SimulatedStream {
         };
 
         let taken = bytes.split_to(count.min(bytes.len()));
-
         if !bytes.has_remaining() {
             pipe.pieces.pop_front();
         }
 
         pipe.size_bytes -= taken.len();
-
         if let Some(waker) = pipe.writer.take() {
             waker.wake();
         }

@@ -5,7 +5,7 @@
 //! what is left is fixed at that size. Connections that only carry small messages take no part.
 //!
 //! A buffer for receiving must not become smaller than what the peer was told it may send. The kernel would drop bytes,
-//! and the peer would pause for about as long as it had to wait. So among many connections, a new one gets a small
+//! and the peer would stall for about as long as it had to wait. So among many connections, a new one gets a small
 //! buffer before it is used.
 
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use crate::byte_stream::{ByteStream, SocketBuffer};
 
-/// Smaller reads and responses do not fill a buffer.
+/// The size below which reads and responses do not fill a buffer.
 pub(crate) const BULK_BYTES: usize = 32 * 1024;
 /// The size with which Linux starts a buffer for receiving.
 const RECEIVE_INITIAL_BYTES: usize = 128 * 1024;
@@ -22,7 +22,7 @@ const RECEIVE_INITIAL_BYTES: usize = 128 * 1024;
 const RECEIVE_MIN_BYTES: usize = 64 * 1024;
 const SEND_MIN_BYTES: usize = 32 * 1024;
 
-/// A budget for the sizes of buffers, beyond the least size that each one gets.
+/// A budget for the sizes of buffers, beyond the minimum size that each one gets.
 #[derive(Debug)]
 pub(crate) struct SocketMemory {
     limit_bytes: usize,
@@ -50,7 +50,7 @@ impl SocketMemory {
                 memory: Arc::clone(self),
                 buffer,
                 size_bytes: 0,
-                until_look_bytes: 0,
+                until_check_bytes: 0,
                 is_fixed: false,
             });
 
@@ -68,10 +68,10 @@ impl SocketMemory {
 pub(crate) struct SocketShare {
     memory: Arc<SocketMemory>,
     buffer: SocketBuffer,
-    /// The size of the buffer as last seen; 0 before the first look.
+    /// The size of the buffer as last seen; 0 before the first check.
     size_bytes: usize,
-    /// The traffic until the next look. The kernel enlarges a buffer in proportion to the traffic.
-    until_look_bytes: usize,
+    /// The traffic until the next check. The kernel enlarges a buffer in proportion to the traffic.
+    until_check_bytes: usize,
     is_fixed: bool,
 }
 
@@ -87,28 +87,26 @@ impl SocketShare {
         self.size_bytes.saturating_sub(self.size_min_bytes())
     }
 
-    /// Whether the buffer was fixed at about its least size, so that it takes only small writes.
+    /// Whether the buffer was fixed at about its minimum size, so that it takes only small writes.
     pub(crate) fn is_small(&self) -> bool {
         self.is_fixed && self.size_bytes < 3 * SEND_MIN_BYTES
     }
 
-    /// Notes that so many bytes pass the buffer, and keeps its size within the budget.
+    /// Notes that `count_bytes` pass through the buffer, and keeps its size within the budget.
     pub(crate) fn carries(&mut self, count_bytes: usize, stream: &mut dyn ByteStream) {
         if count_bytes < BULK_BYTES || self.is_fixed {
             return;
         }
 
-        self.until_look_bytes = self.until_look_bytes.saturating_sub(count_bytes);
-
-        if self.until_look_bytes > 0 {
+        self.until_check_bytes = self.until_check_bytes.saturating_sub(count_bytes);
+        if self.until_check_bytes > 0 {
             return;
         }
+
         let Some(mut size_bytes) = stream.buffer_size(self.buffer) else {
             return;
         };
-
-        self.until_look_bytes = size_bytes / 2;
-
+        self.until_check_bytes = size_bytes / 2;
         if size_bytes <= self.size_bytes {
             return;
         }

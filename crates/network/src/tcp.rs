@@ -20,7 +20,7 @@ use crate::byte_stream::{Acceptor, ByteStream, SocketBuffer, WriteHint};
 use crate::connector::Connect;
 use crate::lookup::look_up;
 
-/// The system reduces this to its own maximum.
+/// The default backlog, which the system reduces to its own maximum.
 const BACKLOG_MAX: u32 = i32::MAX as u32;
 
 /// Socket options of a TCP listener.
@@ -83,7 +83,6 @@ impl TcpAcceptor {
         if let Some(size) = options.receive_buffer_bytes {
             socket.set_recv_buffer_size(size)?;
         }
-
         if let Some(size) = options.send_buffer_bytes {
             socket.set_send_buffer_size(size)?;
         }
@@ -91,6 +90,7 @@ impl TcpAcceptor {
         socket.bind(address)?;
         let local_address = socket.local_addr()?;
         let backlog = options.backlog.unwrap_or(BACKLOG_MAX);
+
         Ok(Self {
             state: State::Reserved(socket),
             backlog,
@@ -118,10 +118,8 @@ impl Acceptor for TcpAcceptor {
         };
 
         let (stream, peer_address) = ready!(listener.poll_accept(context))?;
-        Poll::Ready(
-            TcpByteStream::new(stream, peer_address)
-                .map(|stream| Box::new(stream) as Box<dyn ByteStream>),
-        )
+        let stream = TcpByteStream::new(stream, peer_address)?;
+        Poll::Ready(Ok(Box::new(stream)))
     }
 }
 
@@ -150,24 +148,22 @@ impl Connect for Tcp {
             } else {
                 TcpSocket::new_v6()?
             };
-            self.receive_buffer_bytes
-                .map(|size| socket.set_recv_buffer_size(size))
-                .transpose()?;
+            if let Some(size) = self.receive_buffer_bytes {
+                socket.set_recv_buffer_size(size)?;
+            }
+            if let Some(size) = self.send_buffer_bytes {
+                socket.set_send_buffer_size(size)?;
+            }
 
-            self.send_buffer_bytes
-                .map(|size| socket.set_send_buffer_size(size))
-                .transpose()?;
-            Ok(
-                Box::new(TcpByteStream::new(socket.connect(address).await?, address)?)
-                    as Box<dyn ByteStream>,
-            )
+            let stream = TcpByteStream::new(socket.connect(address).await?, address)?;
+            Ok(Box::new(stream) as Box<dyn ByteStream>)
         })
     }
 }
 
 /// A TCP connection.
 pub struct TcpByteStream {
-    /// Only shared with `reset`.
+    /// The socket, which is only shared with `reset`.
     stream: Arc<TcpStream>,
     peer_address: SocketAddr,
     local_address: SocketAddr,

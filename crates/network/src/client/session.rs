@@ -82,7 +82,8 @@ pub(super) struct Session {
     runtime: Handle,
     /// The outcome of the last login.
     times: parking_lot::Mutex<Result<Option<SessionTimes>, CallError>>,
-    /// Held during a re-authentication: Kafka closes a connection on which another request interrupts one.
+    /// The lock that is held during a re-authentication: Kafka closes a connection on which another request interrupts
+    /// one.
     turn: Arc<Mutex<()>>,
 }
 
@@ -112,11 +113,8 @@ impl Session {
     }
 
     fn has_passed(&self, time: fn(SessionTimes) -> Instant) -> Result<bool, CallError> {
-        Ok(self
-            .times
-            .lock()
-            .clone()?
-            .is_some_and(|times| Instant::now() >= time(times)))
+        let times = self.times.lock().clone()?;
+        Ok(times.is_some_and(|times| Instant::now() >= time(times)))
     }
 
     /// Waits until a request may be sent. No re-authentication begins while the caller holds the result.
@@ -138,7 +136,6 @@ impl Session {
         }
 
         let mut turn = Arc::clone(&self.turn).lock_owned().await;
-
         if self.has_passed(|times| times.renewal)? {
             turn = self
                 .renew(client, turn)
@@ -156,13 +153,11 @@ impl Session {
         client: &Client,
         turn: OwnedMutexGuard<()>,
     ) -> oneshot::Receiver<OwnedMutexGuard<()>> {
-        let (session, client) = (
-            Arc::clone(self),
-            Client {
-                session: None,
-                ..client.clone()
-            },
-        );
+        let session = Arc::clone(self);
+        let client = Client {
+            session: None,
+            ..client.clone()
+        };
 
         let (done, renewed) = oneshot::channel();
         // Boxed, because the login sends requests, which this function serves.
@@ -191,15 +186,10 @@ async fn log_in(
     let mechanism = credentials.mechanism();
     let mut exchange = credentials.begin().await?;
 
-    let chosen = client
-        .request(
-            &SaslHandshakeRequest {
-                mechanism: mechanism.to_owned(),
-            },
-            deadline,
-        )
-        .await?;
-
+    let handshake = SaslHandshakeRequest {
+        mechanism: mechanism.to_owned(),
+    };
+    let chosen = client.request(&handshake, deadline).await?;
     if chosen.error_code != ErrorCode::None.code() {
         return Err(LoginError::Handshake {
             code: chosen.error_code,
@@ -213,15 +203,10 @@ async fn log_in(
         // The peer counts the session from a moment after this one.
         let sent = Instant::now();
 
-        let response = client
-            .request(
-                &SaslAuthenticateRequest {
-                    auth_bytes: exchange.token().into(),
-                },
-                deadline,
-            )
-            .await?;
-
+        let request = SaslAuthenticateRequest {
+            auth_bytes: exchange.token().into(),
+        };
+        let response = client.request(&request, deadline).await?;
         if response.error_code != ErrorCode::None.code() {
             credentials.on_refusal();
             return Err(LoginError::Refused {
@@ -231,8 +216,10 @@ async fn log_in(
             .into());
         }
 
-        let next = exchange.advance(&response.auth_bytes);
-        match next.map_err(|error| LoginError::Failed(format!("Authentication failed: {error}")))? {
+        let next = exchange
+            .advance(&response.auth_bytes)
+            .map_err(|error| LoginError::Failed(format!("Authentication failed: {error}")))?;
+        match next {
             Some(next) => exchange = next,
             None => {
                 let times = |lifetime: Duration| {

@@ -38,7 +38,7 @@ type Reply = oneshot::Sender<Result<ClientResponse, CallError>>;
 /// A request in the queue to the task.
 pub(super) struct QueuedRequest {
     pub(super) call: Call,
-    /// Whether the header marks it as the request of a node.
+    /// Whether the header marks the request as a node's.
     pub(super) is_node: bool,
     pub(super) reply: Reply,
 }
@@ -53,13 +53,13 @@ struct InFlightRequest {
 
 /// A request without a response that is not written completely yet.
 struct UnsentRequest {
-    /// The position of its end in the stream.
+    /// The position of the request's end in the stream.
     end: usize,
     version: i16,
     reply: Reply,
 }
 
-/// The way to the task, which ends when all clones are dropped.
+/// The queue to the connection's task, which ends when all clones are dropped.
 #[derive(Clone, Debug)]
 pub(super) struct Queue {
     requests: mpsc::Sender<QueuedRequest>,
@@ -69,7 +69,7 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    /// Waits for room. If the task has ended, the request is dropped with its reply, which tells the caller.
+    /// Waits for room. If the task has ended, the request is dropped with its reply, which notifies the caller.
     pub(super) async fn push(&self, request: QueuedRequest) {
         drop(self.requests.send(request).await);
     }
@@ -109,6 +109,7 @@ pub(super) fn spawn(
     let (requests, queue) = mpsc::channel(QUEUED_REQUESTS_MAX);
     let (end, ended) = watch::channel(None);
     let received_bytes = Arc::<AtomicUsize>::default();
+
     let exchange = ClientTask {
         stream,
         is_established: false,
@@ -125,7 +126,6 @@ pub(super) fn spawn(
         limits,
         reservation: None,
     };
-
     runtime.spawn(rescuable(exchange.run(end)));
     Queue {
         requests,
@@ -213,17 +213,17 @@ impl ClientTask {
 
     fn encode(&mut self, request: QueuedRequest) {
         let QueuedRequest {
-            call:
-                Call {
-                    api_key,
-                    version,
-                    body,
-                    client,
-                    expects_response,
-                },
+            call,
             is_node,
             reply,
         } = request;
+        let Call {
+            api_key,
+            version,
+            body,
+            client,
+            expects_response,
+        } = call;
 
         // The caller has stopped waiting.
         if reply.is_closed() {
@@ -241,13 +241,13 @@ impl ClientTask {
             correlation_id,
             client_id,
         };
-
-        match is_node {
-            true => header.encode_as_node(client.as_ref(), &mut writer),
-            false => header.encode(&mut writer),
+        if is_node {
+            header.encode_as_node(client.as_ref(), &mut writer);
+        } else {
+            header.encode(&mut writer);
         }
-
         let header = writer.into_bytes();
+
         let Ok(size) = i32::try_from(header.len() + body.len()) else {
             drop(reply.send(Err(CallError::Unsupported(
                 "The request is too large for a frame".to_owned(),
@@ -278,11 +278,8 @@ impl ClientTask {
     fn send(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
         let mut sent = false;
         while !self.unsent.is_empty() {
-            let count = match self.stream.poll_write(
-                context,
-                &[IoSlice::new(&self.unsent)],
-                WriteHint::Flush,
-            ) {
+            let parts = [IoSlice::new(&self.unsent)];
+            let count = match self.stream.poll_write(context, &parts, WriteHint::Flush) {
                 Poll::Ready(count) => count?,
                 Poll::Pending => break,
             };
@@ -361,7 +358,10 @@ impl ClientTask {
 
     /// Checks the size of the frame at the front of the buffer against the limits.
     fn admit(&mut self, size: usize) -> io::Result<()> {
-        let Some(limits) = self.limits.as_ref().filter(|_| self.reservation.is_none()) else {
+        if self.reservation.is_some() {
+            return Ok(());
+        }
+        let Some(limits) = &self.limits else {
             return Ok(());
         };
 
@@ -375,16 +375,25 @@ impl ClientTask {
         let refusal = |kind, reason: &str| {
             io::Error::new(kind, format!("a response of {size} bytes exceeds {reason}"))
         };
-        let permits = u32::try_from(size).ok().filter(|_| size <= max);
-        let permits = permits
-            .ok_or_else(|| refusal(io::ErrorKind::FileTooLarge, &format!("the limit of {max}")))?;
-        let reservation = Arc::clone(&limits.arriving).try_acquire_many_owned(permits);
-        self.reservation = Some(reservation.map_err(|_| {
-            refusal(
-                io::ErrorKind::OutOfMemory,
-                "the memory that is left for this peer",
-            )
-        })?);
+        let permits = match u32::try_from(size) {
+            Ok(permits) if size <= max => permits,
+            _ => {
+                return Err(refusal(
+                    io::ErrorKind::FileTooLarge,
+                    &format!("the limit of {max}"),
+                ));
+            }
+        };
+
+        let reservation = Arc::clone(&limits.arriving)
+            .try_acquire_many_owned(permits)
+            .map_err(|_| {
+                refusal(
+                    io::ErrorKind::OutOfMemory,
+                    "the memory that is left for this peer",
+                )
+            })?;
+        self.reservation = Some(reservation);
 
         Ok(())
     }
@@ -424,7 +433,6 @@ impl ClientTask {
             version,
             reply,
         } = unanswered;
-
         if correlation_id != expected {
             return Err(invalid(format!(
                 "received response {correlation_id}, expected {expected}"

@@ -16,9 +16,9 @@ const EXPECTED_NODE_FROM: i16 = 5;
 /// Apache Kafka and of earlier releases do not check it, nor do Kafka's brokers before 4.4 or on a listener with SASL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExpectedNode {
-    /// The id of its cluster.
+    /// The id of the node's cluster.
     pub cluster_id: String,
-    /// Its `node.id`.
+    /// The `node.id` of the node.
     pub node_id: i32,
 }
 
@@ -52,14 +52,8 @@ pub(super) fn checks_expected_broker(peer: &ApiVersionsResponse) -> bool {
         .api_keys
         .iter()
         .any(|api| ApiKey::from_code(api.api_key).is_some_and(|key| key.is_own()));
-
-    is_dohle
-        && highest_common(
-            peer,
-            ApiKey::ApiVersions,
-            VersionRange::new(EXPECTED_NODE_FROM, i16::MAX),
-        )
-        .is_ok()
+    let checking_versions = VersionRange::new(EXPECTED_NODE_FROM, i16::MAX);
+    is_dohle && highest_common(peer, ApiKey::ApiVersions, checking_versions).is_ok()
 }
 
 /// Asks the peer for its versions, and returns them ordered by key.
@@ -85,39 +79,34 @@ pub(super) async fn negotiate(
             return Ok(versions);
         }
 
-        if let Some(expected) = expected
-            .as_ref()
-            .filter(|_| code == ErrorCode::RebootstrapRequired.code())
+        if code == ErrorCode::RebootstrapRequired.code()
+            && let Some(expected) = &expected
         {
             return Err(CallError::Misrouted(expected.clone()));
         }
+        if code != ErrorCode::UnsupportedVersion.code() {
+            return Err(CallError::Unsupported(format!(
+                "The node refuses ApiVersions with error {code}"
+            )));
+        }
 
         // A peer that does not know the version answers in version 0, with the versions of this API.
-        let older = match code == ErrorCode::UnsupportedVersion.code() {
-            true => ApiVersionsResponse::decode(&mut Reader::new(&answer.body), 0)?.api_keys,
-            false => {
-                return Err(CallError::Unsupported(format!(
-                    "The node refuses ApiVersions with error {code}"
-                )));
-            }
-        };
-
-        match older
+        let older = ApiVersionsResponse::decode(&mut Reader::new(&answer.body), 0)?.api_keys;
+        let next = older
             .iter()
             .find(|api| api.api_key == ApiKey::ApiVersions.code())
-            .map_or(0, |api| api.max_version)
-        {
-            next if (0..version).contains(&next) => version = next,
-            _ => {
-                return Err(CallError::Unsupported(
-                    "The node answers no ApiVersions request".to_owned(),
-                ));
-            }
+            .map_or(0, |api| api.max_version);
+        if !(0..version).contains(&next) {
+            return Err(CallError::Unsupported(
+                "The node answers no ApiVersions request".to_owned(),
+            ));
         }
+
+        version = next;
     }
 }
 
-/// Only Kafka's controllers hand out snapshots of the metadata in this way.
+/// Whether the peer is a controller of Apache Kafka. Only those hand out snapshots of the metadata with FetchSnapshot.
 pub(super) fn is_kafkas_controller(peer: &ApiVersionsResponse) -> bool {
     peer.api_keys
         .binary_search_by_key(&ApiKey::FetchSnapshot.code(), |api| api.api_key)
@@ -131,10 +120,10 @@ pub(super) fn highest_common(
     own: VersionRange,
 ) -> Result<i16, CallError> {
     let name = api_key.name();
-    let Ok(index) = peer
+    let position = peer
         .api_keys
-        .binary_search_by_key(&api_key.code(), |api| api.api_key)
-    else {
+        .binary_search_by_key(&api_key.code(), |api| api.api_key);
+    let Ok(index) = position else {
         return match api_key {
             // Controllers and earlier releases serve these APIs of Dohle without advertising them. They grow by tagged
             // fields.

@@ -300,7 +300,7 @@ async fn producer_that_cannot_give_way_delays_only_producers_and_is_disconnected
     assert_eq!(
         simulation.server.counters().connections,
         3,
-        "nobody waits for its memory"
+        "no connection waits for its memory"
     );
 
     let waiting = tokio::spawn(async move {
@@ -393,7 +393,7 @@ async fn pending_requests_beyond_the_budget_leave_each_producer_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn responses_behind_a_pending_request_count_towards_its_budget() {
+async fn responses_after_a_pending_request_count_towards_its_budget() {
     let simulation = with_limited_memory(6, 100_000);
     let mut client = simulation.network.connect(CLIENTS).unwrap();
     for text in ["later a", "big b 50000", "big c 50000"] {

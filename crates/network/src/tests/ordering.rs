@@ -290,15 +290,15 @@ async fn muted_connection_ends_with_its_client_or_at_the_idle_limit_if_requests_
 #[tokio::test(start_paused = true)]
 async fn half_closed_connection_gets_all_responses() {
     let simulation = Simulation::start(10);
-    // Once with nothing behind the pending request, and once with a frame that has to wait, so that nothing is read.
-    for (name, behind) in [("a", false), ("b", true)] {
+    // Once with nothing after the pending request, and once with a frame that has to wait, so that nothing is read.
+    for (name, has_next_frame) in [("a", false), ("b", true)] {
         let mut client = simulation.network.connect(CLIENTS).unwrap();
         client
             .write_all(&request(SINGLE, &format!("later {name}")))
             .await
             .unwrap();
 
-        if behind {
+        if has_next_frame {
             client
                 .write_all(&request(SINGLE, "now last"))
                 .await
@@ -311,7 +311,7 @@ async fn half_closed_connection_gets_all_responses() {
         simulation.service.release(name);
         assert_eq!(text(&mut client).await.as_deref(), Some(name));
 
-        if behind {
+        if has_next_frame {
             assert_eq!(text(&mut client).await.as_deref(), Some("last"));
         }
 
@@ -329,14 +329,14 @@ async fn half_closed_connection_gets_all_responses() {
 #[tokio::test(start_paused = true)]
 async fn pending_requests_are_dropped_when_the_connection_breaks() {
     let simulation = Simulation::start(10);
-    for (name, behind) in [("a", false), ("b", true)] {
+    for (name, has_next_frame) in [("a", false), ("b", true)] {
         let mut client = simulation.network.connect(CLIENTS).unwrap();
         client
             .write_all(&request(SINGLE, &format!("later {name}")))
             .await
             .unwrap();
 
-        if behind {
+        if has_next_frame {
             client
                 .write_all(&request(SINGLE, "now never"))
                 .await

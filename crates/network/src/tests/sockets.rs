@@ -296,14 +296,14 @@ async fn requests_stop_when_the_peer_stops_reading() {
 #[tokio::test]
 async fn half_closed_connection_gets_all_responses() {
     let live = Live::start(&TcpOptions::default());
-    for (name, behind) in [("a", false), ("b", true)] {
+    for (name, has_next_frame) in [("a", false), ("b", true)] {
         let mut client = live.connect().await;
         client
             .write_all(&request(SINGLE, &format!("later {name}")))
             .await
             .unwrap();
 
-        if behind {
+        if has_next_frame {
             client
                 .write_all(&request(SINGLE, "now last"))
                 .await
@@ -315,7 +315,7 @@ async fn half_closed_connection_gets_all_responses() {
         live.service.release(name);
         assert_eq!(text(&mut client).await.as_deref(), Some(name));
 
-        if behind {
+        if has_next_frame {
             assert_eq!(text(&mut client).await.as_deref(), Some("last"));
         }
 
@@ -330,14 +330,14 @@ async fn half_closed_connection_gets_all_responses() {
 #[tokio::test]
 async fn broken_connection_is_detected_while_nothing_is_read() {
     let live = Live::start(&TcpOptions::default());
-    for (name, behind) in [("a", false), ("b", true)] {
+    for (name, has_next_frame) in [("a", false), ("b", true)] {
         let mut client = live.connect().await;
         client
             .write_all(&request(SINGLE, &format!("later {name}")))
             .await
             .unwrap();
 
-        if behind {
+        if has_next_frame {
             client
                 .write_all(&request(SINGLE, "now never"))
                 .await
@@ -360,7 +360,7 @@ async fn broken_connection_is_detected_while_nothing_is_read() {
 }
 
 #[tokio::test]
-async fn connection_continues_after_a_pending_request_with_others_behind_it() {
+async fn connection_continues_after_a_pending_request_that_others_wait_for() {
     let live = Live::start(&TcpOptions::default());
     let mut client = live.connect().await;
     for round in 0..50 {
