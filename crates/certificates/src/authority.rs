@@ -16,7 +16,7 @@ use crate::files::{Batch, FileAccess, create_folder, read};
 use crate::members::{Kind, Member};
 
 const AUTHORITY_DAYS: u32 = 3650;
-/// Certificates are valid from this time before they are made, because the clocks of nodes and clients differ.
+/// How long before it is made a certificate becomes valid, because the clocks of nodes and clients differ.
 const HEAD_START_S: i64 = 3600;
 const DAY_S: i64 = 86_400;
 
@@ -125,12 +125,12 @@ impl Authority {
         &self.chain[0]
     }
 
-    /// The certificate at the end of its chain, which may be its own.
+    /// The certificate at the end of the authority's chain, which may be its own.
     pub(crate) fn root(&self) -> &Certificate {
         &self.chain[self.chain.len() - 1]
     }
 
-    /// What the owner of a certificate sends to its peers: it, and those of all issuers below the root.
+    /// What the owner of a certificate sends to its peers: that certificate, and those of all issuers below the root.
     pub(crate) fn chain_of<'a>(
         &'a self,
         certificate: &'a Certificate,
@@ -140,7 +140,7 @@ impl Authority {
             .chain(&self.chain[..self.chain.len() - 1])
     }
 
-    /// When the first certificate of its chain expires, in seconds since 1970.
+    /// When the first certificate of the authority's chain expires, in seconds since 1970.
     pub(crate) fn expiry_s(&self) -> i64 {
         self.chain
             .iter()
@@ -195,7 +195,7 @@ impl Authority {
     /// Makes the authority's name, byte for byte, the issuer of a certificate, and signs it again. The library cannot
     /// represent names that repeat an attribute, such as `DC=corp,DC=example`.
     fn with_own_name(&self, certificate: &[u8]) -> Option<Vec<u8>> {
-        /// The fields before it are the version, the serial number and the algorithm.
+        /// The position of the issuer. The fields before it are the version, the serial number and the algorithm.
         const ISSUER: usize = 3;
 
         let [content, algorithm, _] = *Vec::<AnyRef<'_>>::from_der(certificate).ok()? else {
@@ -319,7 +319,7 @@ fn set_life(params: &mut CertificateParams, now_s: i64, end_s: i64) {
     params.not_after = time(end_s);
 }
 
-/// The library's own choice is P-384, with which a handshake takes several times as long.
+/// Makes a key for P-256. The library's own choice is P-384, with which a handshake takes several times as long.
 fn new_key() -> Result<KeyPair, rcgen::Error> {
     KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
 }

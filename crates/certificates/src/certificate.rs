@@ -29,21 +29,21 @@ pub(crate) struct Certificate {
     pub(crate) der: Vec<u8>,
     /// The public key, without its algorithm.
     pub(crate) public_key: Vec<u8>,
-    /// The beginning and the end of its life, in seconds since 1970.
+    /// The beginning and the end of the certificate's life, in seconds since 1970.
     pub(crate) life: (i64, i64),
     /// The alternative names for hosts, in their order.
     pub(crate) hosts: Vec<String>,
-    /// The encoded names of its owner and its issuer.
+    /// The encoded names of the certificate's owner and of its issuer.
     pub(crate) subject: Vec<u8>,
     pub(crate) issuer: Vec<u8>,
-    /// The ids of its own key and of its issuer's, if it states them.
+    /// The ids of the certificate's own key and of its issuer's, if it states them.
     pub(crate) key_id: Option<Vec<u8>>,
     issuer_key_id: Option<Vec<u8>>,
-    /// Whether it may sign others.
+    /// Whether the certificate may sign others.
     pub(crate) is_authority: bool,
-    /// The most CAs that may be below it.
+    /// The most CAs that may be below the certificate.
     pub(crate) path_length: Option<u32>,
-    /// Whether its extended key usage, if it has one, includes both servers and clients.
+    /// Whether the certificate's extended key usage, if it has one, includes both servers and clients.
     pub(crate) is_for_tls: bool,
 }
 
@@ -131,7 +131,7 @@ impl Certificate {
         format!("-----BEGIN CERTIFICATE-----\n{lines}-----END CERTIFICATE-----\n")
     }
 
-    /// Whether it names another certificate as that of its issuer. The signature is not verified.
+    /// Whether this certificate names another one as its issuer's. The signature is not verified.
     pub(crate) fn refers_to(&self, issuer: &Self) -> bool {
         let ids = self.issuer_key_id.as_ref().zip(issuer.key_id.as_ref());
         readable(&self.issuer).eq_ignore_ascii_case(&readable(&issuer.subject))
@@ -150,7 +150,7 @@ impl Certificate {
         own.issuer() == issuer.subject() && own.verify_signature(Some(issuer.public_key())).is_ok()
     }
 
-    /// Whether less than a third of its life is left.
+    /// Whether less than a third of the certificate's life is left.
     pub(crate) fn expires_soon(&self, now_s: i64) -> bool {
         let (start, end) = self.life;
         (end - now_s) * 3 < end - start

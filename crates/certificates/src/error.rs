@@ -56,7 +56,7 @@ pub enum CertificatesError {
     Refused {
         /// The node or user.
         name: String,
-        /// Their reason.
+        /// The reason why nodes or clients would refuse the certificate.
         error: dohle_tls::TlsError,
     },
     /// A PKCS12 store cannot be made.

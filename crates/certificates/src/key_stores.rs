@@ -5,7 +5,8 @@ use p12_keystore::{
     Certificate, KeyStore, KeyStoreEntry, Pkcs12Archive, PrivateKey, PrivateKeyChain,
 };
 
-/// As many as OpenSSL uses. More would only protect passwords that can be guessed, and those of the stores are random.
+/// The number of iterations, which is as many as OpenSSL uses. More would only protect passwords that can be guessed,
+/// and the passwords of the stores are random.
 const ITERATIONS: u32 = 2048;
 
 fn write(store: &KeyStore, password: &str) -> Result<Vec<u8>, Error> {

@@ -1,8 +1,12 @@
 //! The certificates of a cluster, made by one command: an authority, a key for each node and each user, and the
 //! settings that nodes and clients need to use them.
 //!
-//! [`run`] brings a folder up to date. It makes what is missing and renews what expires soon, so the same command also
-//! renews the certificates of a cluster that runs.
+//! [`run`] brings a folder up to date, as its [`CertificatesOptions`] say. It makes what is missing and renews what
+//! expires soon, so the same command also renews the certificates of a cluster that runs.
+//!
+//! A run locks the folder, opens or makes the authority (`authority.rs`), updates the files of each node and user
+//! (`updater.rs`), and writes a report. It tries each certificate with the code of nodes and clients, in the crate
+//! `tls`. It uses no network, and leaves no file half written.
 //!
 //! | In the folder | |
 //! | --- | --- |

@@ -23,7 +23,7 @@ pub(crate) enum Kind {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Member {
     pub(crate) kind: Kind,
-    /// The common name in its certificate, the name of its principal, and the name of its folder.
+    /// The common name in the member's certificate, the name of its principal, and the name of its folder.
     pub(crate) name: String,
     /// The names and addresses of a node, of which the first is also its name. Empty for others.
     pub(crate) hosts: Vec<String>,

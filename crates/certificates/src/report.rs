@@ -85,7 +85,9 @@ impl Report<'_> {
             .states
             .iter()
             .find(|(member, _)| member.kind == Kind::Node);
-        if let (true, Some((user, _)), Some((node, _))) = (self.is_new, user, node) {
+        if self.is_new
+            && let (Some((user, _)), Some((node, _))) = (user, node)
+        {
             let settings = self.folder.join(&user.name).join("client.properties");
             writeln!(out, "\nTo connect as {}:\n", user.name)?;
 

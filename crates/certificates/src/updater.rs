@@ -33,11 +33,11 @@ pub(crate) struct MemberUpdater<'a> {
 /// The change of a member's certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// It is the first one.
+    /// The certificate is the member's first one.
     New,
-    /// It replaces another one, for this reason.
+    /// The certificate replaces another one, for this reason.
     Renewed(String),
-    /// It has stayed, but other files were missing or out of date.
+    /// The certificate has stayed, but other files were missing or out of date.
     Completed,
     /// Nothing was written.
     Kept,
@@ -58,7 +58,7 @@ impl fmt::Display for Change {
 #[derive(Debug)]
 pub(crate) struct MemberState {
     pub(crate) change: Change,
-    /// When its certificate expires, in seconds since 1970.
+    /// When the member's certificate expires, in seconds since 1970.
     pub(crate) end_s: i64,
     /// The lines for a node's `server.properties`, if they have changed.
     pub(crate) settings: Option<String>,

@@ -38,7 +38,7 @@ pub(crate) fn check_credentials(
     })
 }
 
-/// Reads the files of a node or user back, in both formats, and tries them. `stem` is the name of those with its key.
+/// Reads the files of a node or user back, in both formats, and tries them. `stem` names the files with its key.
 pub(crate) fn check_files(
     member: &Member,
     folder: &Path,

@@ -28,7 +28,7 @@ use crate::connector::HttpConnector;
 use crate::error::HttpError;
 use crate::settings::ClientSettings;
 
-/// No request begins on a connection that is older.
+/// The age of a connection from which no request begins on it.
 pub(crate) const REUSE_TIME_MAX: Duration = Duration::from_mins(1);
 /// An unused connection is closed after this time, long before firewalls forget it without notice.
 pub(crate) const IDLE_TIME_MAX: Duration = Duration::from_secs(15);
@@ -38,7 +38,7 @@ type BoxError = Box<dyn Error + Send + Sync>;
 /// The limits of a response that is read into memory.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// From the moment when the request has a connection until the end of the response.
+    /// The time from the moment when the request has a connection until the end of the response.
     pub time: Duration,
     /// The greatest size of the body.
     pub size_bytes: usize,
@@ -154,10 +154,11 @@ impl HttpClient {
     {
         // Otherwise a request for HTTPS could leave in plain text.
         let scheme = self.connector.settings.scheme();
-        let authority = request
-            .uri()
-            .authority()
-            .filter(|_| request.uri().scheme_str() == Some(scheme));
+        let authority = if request.uri().scheme_str() == Some(scheme) {
+            request.uri().authority()
+        } else {
+            None
+        };
 
         // The pool would leave out a default port that the URL spells out.
         let host = HeaderValue::from_str(authority.ok_or(HttpError::OtherScheme(scheme))?.as_str());

@@ -8,7 +8,7 @@ use hyper::Uri;
 
 use crate::error::SettingsError;
 
-/// Java adds these to every list that is not empty.
+/// The hosts that Java adds to every list of exceptions that is not empty.
 const LOCAL_HOSTS: &str = "localhost|127.*|[::1]|0.0.0.0|[::0]";
 const SOCKS_PORT: u16 = 1080;
 
@@ -17,7 +17,7 @@ const SOCKS_PORT: u16 = 1080;
 pub(crate) struct Proxy {
     pub(crate) host: String,
     pub(crate) port: u16,
-    /// Patterns in lower case, separated by `|`.
+    /// The hosts that are reached without the proxy: patterns in lower case, separated by `|`.
     exceptions: String,
     is_socks: bool,
 }
@@ -94,7 +94,7 @@ impl Proxy {
         Ok(())
     }
 
-    /// Whether requests for a URL go through it.
+    /// Whether requests for a URL go through the proxy.
     pub(crate) fn serves(&self, url: &Uri) -> bool {
         let host = url.host().unwrap_or_default().to_ascii_lowercase();
         !self.exceptions.split('|').any(|pattern| {

@@ -12,7 +12,7 @@ use crate::proxies::Proxy;
 /// The settings of a client for one scheme, `http` or `https`.
 #[derive(Clone)]
 pub struct ClientSettings {
-    /// `None` for `http`.
+    /// The source of keys and certificates. `None` for `http`.
     pub(crate) tls: Option<Tls>,
     pub(crate) proxy: Option<Proxy>,
     pub(crate) connect_timeout: Duration,

@@ -22,9 +22,9 @@ pub(crate) struct HttpStream {
     pub(crate) inner: Box<dyn ByteStream>,
     /// Whether the peer is a proxy that passes requests on by their URL.
     pub(crate) is_proxied: bool,
-    /// Empty between two reads.
+    /// The buffer for a read, which is empty between two reads.
     buffer: BytesMut,
-    /// Runs while a write waits.
+    /// The timer that runs while a write waits.
     blocked: Option<Pin<Box<Sleep>>>,
 }
 
@@ -95,7 +95,7 @@ impl Write for HttpStream {
         Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
     }
 
-    /// Otherwise hyper would copy each body behind its head.
+    /// Always true. Otherwise hyper would copy each body to the end of its head.
     fn is_write_vectored(&self) -> bool {
         true
     }

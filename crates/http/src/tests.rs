@@ -81,13 +81,11 @@ impl Servers {
         });
 
         for address in [(FIRST, 80), (FIRST, 443), (SECOND, 80)].map(SocketAddr::from) {
-            let (servers, mut acceptor) = (
-                Arc::clone(&servers),
-                servers
-                    .network
-                    .listen(&address.to_string(), address)
-                    .unwrap(),
-            );
+            let servers = Arc::clone(&servers);
+            let mut acceptor = servers
+                .network
+                .listen(&address.to_string(), address)
+                .unwrap();
 
             tokio::spawn(async move {
                 while let Ok(stream) = poll_fn(|context| acceptor.poll_accept(context)).await {
@@ -254,8 +252,8 @@ async fn connections_close_when_they_are_idle_or_the_client_is_gone() {
 
 #[tokio::test(start_paused = true)]
 async fn a_kept_connection_that_the_server_has_closed_costs_no_request() {
-    // Without a pause, the request leaves before the client has learnt of the end.
-    for pause in [Duration::ZERO, Duration::from_secs(1)] {
+    // Without a delay, the request leaves before the client has learnt of the end.
+    for delay in [Duration::ZERO, Duration::from_secs(1)] {
         let servers = Servers::start();
         let client = servers.client();
         fill_pool(&client).await;
@@ -263,7 +261,7 @@ async fn a_kept_connection_that_the_server_has_closed_costs_no_request() {
             .network
             .set_delay(FIRST, CLIENT, Duration::from_millis(100));
         servers.network.close_all(FIRST);
-        advance(pause).await;
+        advance(delay).await;
 
         let accepted_count = servers.accepted_count();
         assert_eq!(

@@ -35,9 +35,9 @@ pub struct Substitution {
 /// What a replacement means by the numbers of groups that its pattern lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnknownGroups {
-    /// They stand for themselves, as in Kafka's rules for certificates.
+    /// The numbers stand for themselves, as in Kafka's rules for certificates.
     AreText,
-    /// They are refused, as everywhere else in Java.
+    /// The numbers are refused, as everywhere else in Java.
     AreErrors,
 }
 

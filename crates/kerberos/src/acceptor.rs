@@ -63,7 +63,7 @@ impl Acceptor {
     /// Reads the settings, loads the library and checks the keytab. Blocks.
     ///
     /// # Errors
-    /// If nobody could log in with them.
+    /// If no client could log in with the settings.
     pub fn new(settings: &Settings<'_>, offload: &dyn Offload) -> Result<Self, KerberosError> {
         let options = settings.module_options()?;
         let Some((keytab, principal)) = options.keytab.zip(options.principal) else {

@@ -1,4 +1,4 @@
-//! Finds the mistakes with `krb5.conf` that the library passes over, after which it only misses a realm.
+//! Finds the mistakes with `krb5.conf` that the library ignores, after which it only misses a realm.
 
 use std::io;
 

@@ -167,7 +167,7 @@ pub enum AcceptError {
     /// The token is not valid. The reason is for the log, since it may reveal the node's keys and names.
     #[error(transparent)]
     Invalid(TokenError),
-    /// Another attempt may succeed, for example because the token has been taken for a replay.
+    /// Another attempt may succeed, for example because the token has been mistaken for a replay.
     #[error(transparent)]
     Transient(TokenError),
     /// The client has proven its principal, but the rules give it no name. The client may learn the reason.
@@ -178,7 +178,7 @@ pub enum AcceptError {
 /// Why a token of a client has not passed.
 #[derive(Debug, thiserror::Error)]
 pub enum TokenError {
-    /// The library refuses it.
+    /// The library refuses the token.
     #[error(transparent)]
     Refused(GssError),
     /// The client with this principal wants Kerberos to protect its requests, which Kafka leaves to TLS.

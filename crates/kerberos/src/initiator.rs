@@ -31,7 +31,8 @@ pub struct Initiator {
     library: &'static Library,
     service: String,
     principal: Option<String>,
-    /// As in Java, it takes precedence over the keytab. Each login reads it again, since other programs renew it.
+    /// The ticket cache, which takes precedence over the keytab, as in Java. Each login reads it again, since other
+    /// programs renew it.
     ticket_cache: Option<Location>,
     keytab: Option<Keytab>,
     renewal: Mutex<Renewal<Arc<Credential>>>,

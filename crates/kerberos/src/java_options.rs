@@ -12,7 +12,7 @@ use crate::library::{Library, set_variable};
 use crate::translation::{self, Files, translate};
 
 pub(crate) const FILE_PROPERTY: &str = "java.security.krb5.conf";
-/// The library has no other way to name its file.
+/// The variable that names the library's configuration. The library has no other way to learn its file.
 pub(crate) const FILE_VARIABLE: &str = "KRB5_CONFIG";
 pub(crate) const REALM_PROPERTY: &str = "java.security.krb5.realm";
 pub(crate) const KDC_PROPERTY: &str = "java.security.krb5.kdc";
@@ -25,7 +25,7 @@ struct Applied {
     named: Option<String>,
     /// The files that the library reads as translations.
     translated: Vec<String>,
-    /// They exist for as long as they are open.
+    /// The translated copies, which exist for as long as they are open.
     _copies: Vec<File>,
 }
 

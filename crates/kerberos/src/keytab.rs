@@ -15,7 +15,7 @@ const NAMES_MAX: usize = 5;
 pub(crate) struct Keytab {
     library: &'static Library,
     pub(crate) path: String,
-    /// `None` stands for all of its principals.
+    /// The principal whose keys are used. `None` stands for all principals of the keytab.
     principal: Option<String>,
 }
 

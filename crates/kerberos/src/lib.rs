@@ -4,6 +4,15 @@
 //! MIT's library speaks Kerberos and does all cryptography. It is loaded when the first of the two is created, so a
 //! process without Kerberos does not need it. `docs/decisions/kerberos.md` gives the reasons. During a login, the calls
 //! that use a keytab, a cache or the KDC run in a pool of threads.
+//!
+//! # The way of a login
+//! [`Initiator::begin`] gets a ticket for the node, and makes the first token. The node passes each token to
+//! [`Acceptor::evaluate`], which needs the keytab but never the KDC, and returns the next [`Step`]. In the end,
+//! [`PrincipalRules`] give the client its short name.
+//!
+//! # What this crate may not do
+//! Only `library.rs` has `unsafe` code. No error contains a key or a ticket. Kerberos does not protect requests: as in
+//! Kafka, that is left to TLS.
 
 mod acceptor;
 mod configuration;

@@ -457,7 +457,9 @@ impl<'a> Krb5<'a> {
                     &raw mut cursor,
                 );
 
-                entries.1.extend((code == 0).then_some(entry));
+                if code == 0 {
+                    entries.1.push(entry);
+                }
             }
 
             (library.krb5_kt_end_seq_get)(*context, keytab.1, &raw mut cursor);
@@ -504,7 +506,7 @@ impl Drop for Entries<'_> {
 pub(crate) struct Keys<'a> {
     _keytab: Owned<'a>,
     name: CString,
-    /// Changes with the keys, but not with their order or their versions.
+    /// A fingerprint that changes with the keys, but not with their order or their versions.
     pub(crate) fingerprint: u64,
 }
 
@@ -658,7 +660,7 @@ impl Drop for Name {
 pub(crate) struct Credential {
     library: &'static Library,
     handle: Handle,
-    /// The ticket cache that was made for it, and ends with it.
+    /// The ticket cache that was made for this credential, and ends with it.
     own_cache: Option<CString>,
 }
 
@@ -960,10 +962,11 @@ pub(crate) fn name_of_address(address: IpAddr) -> Option<String> {
             0,
         )
     };
+    if code != 0 {
+        return None;
+    }
 
-    let name = CStr::from_bytes_until_nul(&name)
-        .ok()
-        .filter(|_| code == 0)?;
+    let name = CStr::from_bytes_until_nul(&name).ok()?;
     name.to_str().ok().map(str::to_owned)
 }
 

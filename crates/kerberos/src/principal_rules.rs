@@ -24,7 +24,7 @@ struct CustomRule {
     components: usize,
     format: Vec<Part>,
     filter: Option<JavaPattern>,
-    /// With the greatest number of matches that it replaces.
+    /// The substitution, with the greatest number of matches that it replaces.
     substitution: Option<(Substitution, usize)>,
     change_case: fn(&str) -> String,
 }
@@ -104,7 +104,7 @@ impl PrincipalRules {
 fn parameters(principal: &str) -> Option<Vec<&str>> {
     let (name, realm) = principal.split_once('@')?;
     let parameters: Vec<_> = [realm].into_iter().chain(name.split('/')).collect();
-    // A backslash makes a separator part of a component, which a rule could not tell from a real one.
+    // A backslash makes a separator part of a component, which a rule could not distinguish from a real one.
     (parameters.len() <= 3 && !realm.contains(['/', '@']) && !principal.contains('\\'))
         .then_some(parameters)
 }

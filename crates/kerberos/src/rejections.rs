@@ -15,7 +15,7 @@ const WRONG_KEY: [i32; 3] = [
     PROTOCOL_ERRORS + 31,
     PROTOCOL_ERRORS + 210,
 ];
-/// Active Directory usually forgets wrong keys after half an hour at most. Other realms never do, so pauses double.
+/// Active Directory usually forgets wrong keys after half an hour at most. Other realms never do, so the delay doubles.
 const BACKOFF: Backoff = Backoff::new(Duration::from_hours(1), Duration::MAX);
 
 /// The last rejection of each set of keys, by its fingerprint. Times are those of the wall clock in milliseconds.
@@ -68,7 +68,12 @@ impl Rejections {
 
                 Err(error)
             }
-            result => result.inspect(|_| drop(self.0.remove(&fingerprint))),
+            result => {
+                if result.is_ok() {
+                    self.0.remove(&fingerprint);
+                }
+                result
+            }
         }
     }
 }

@@ -8,17 +8,17 @@ use crate::settings::Settings;
 
 /// How long logins fail without another request after the KDC has given no ticket. Nodes try again many times a second.
 const FAILURE_BACKOFF_MS: i64 = 1000;
-/// A ticket with less time than this might expire during a login.
+/// The remaining time below which a ticket might expire during a login.
 const MARGIN_MS: i64 = 1000;
 
 /// The ticket that logins use, of type `T`, and its times.
 #[derive(Debug)]
 pub(crate) struct Renewal<T> {
-    /// `sasl.kerberos.ticket.renew.window.factor`
+    /// The value of `sasl.kerberos.ticket.renew.window.factor`.
     window_factor: f64,
-    /// `sasl.kerberos.ticket.renew.jitter`
+    /// The value of `sasl.kerberos.ticket.renew.jitter`.
     jitter: f64,
-    /// `sasl.kerberos.min.time.before.relogin`
+    /// The value of `sasl.kerberos.min.time.before.relogin`.
     interval_min_ms: i64,
     ticket: Option<Ticket<T>>,
     /// The last error, and its time.
@@ -38,9 +38,9 @@ struct Ticket<T> {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Decision<T> {
     Use(T),
-    /// It uses this ticket, and has a new one fetched for later logins.
+    /// The login uses this ticket, and has a new one fetched for later logins.
     UseAndRenew(T),
-    /// It fetches a ticket, and waits for it.
+    /// The login fetches a ticket, and waits for it.
     Fetch,
     Fail(TicketError),
 }

@@ -31,9 +31,9 @@ impl std::fmt::Debug for Settings<'_> {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ModuleOptions {
     pub(crate) principal: Option<String>,
-    /// `None` without `useKeyTab=true`.
+    /// Where the keytab is. `None` without `useKeyTab=true`.
     pub(crate) keytab: Option<Location>,
-    /// `None` without `useTicketCache=true`.
+    /// Where the ticket cache is. `None` without `useTicketCache=true`.
     pub(crate) ticket_cache: Option<Location>,
 }
 

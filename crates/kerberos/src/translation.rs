@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::Path;
 
-/// Ends a cycle of files that include each other. The library reports it.
+/// The maximum depth of includes. It ends a cycle of files that include each other, which the library reports.
 const DEPTH_MAX: usize = 8;
 
-/// The settings of Java that the library passes over. It has timeouts and retries of its own.
+/// The settings of Java that the library ignores. It has timeouts and retries of its own.
 const JAVA_ONLY: [&str; 2] = ["kdc_timeout", "max_retries"];
 
 /// The file system.

@@ -37,7 +37,7 @@ pub(crate) struct Signer {
     algorithm: Algorithm,
     key_file: PathBuf,
     passphrase: Option<String>,
-    /// Those of `aud`, `iss` and `sub` that the settings have.
+    /// The claims `aud`, `iss` and `sub`, as far as the settings have them.
     claims: Map<String, Value>,
     template_file: Option<PathBuf>,
     valid_seconds: u32,

@@ -9,7 +9,8 @@ use crate::jwt::Jwt;
 use crate::keys::{ALGORITHMS, KeyError};
 use crate::settings::Settings;
 
-/// Clients count the session in nanoseconds, which overflow with a token that is valid for centuries.
+/// The longest lifetime that counts. Clients count the session in nanoseconds, which overflow with a token that is
+/// valid for centuries.
 const LIFETIME_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
 
 /// What a valid token says about its bearer.
@@ -119,9 +120,9 @@ enum HandlerRules {
 enum Audiences {
     /// A token must name one of these.
     Expected(Vec<String>),
-    /// None is configured. A token for another service must not pass, so it may name none.
+    /// No audience is configured. A token for another service must not pass, so it may name none.
     None,
-    /// None is configured, and `sasl.oauthbearer.allow.unverified.audience` is set.
+    /// No audience is configured, and `sasl.oauthbearer.allow.unverified.audience` is set.
     Any,
 }
 

@@ -18,16 +18,16 @@ use serde_json::Value;
 use crate::error::{FetchError, RedirectionError, SettingsError};
 use crate::settings::Settings;
 
-/// Kafka would wait forever.
+/// The default timeout. Kafka would wait forever.
 const TIMEOUT_DEFAULT_MS: u64 = 10_000;
-/// As many as Java follows.
+/// The maximum number of redirections, which is as many as Java follows.
 pub(crate) const REDIRECTIONS_MAX: usize = 20;
 const RESPONSE_BYTES_MAX: usize = 1024 * 1024;
 
 /// The network and the environment with which keys and tokens are fetched.
 #[derive(Clone, Debug)]
 pub struct OAuthContext {
-    /// Opens connections.
+    /// The network that opens connections.
     pub network: Arc<dyn Connect>,
     /// The disk, the clock, and the runtime for fetches.
     pub environment: Environment,
@@ -49,7 +49,7 @@ pub(crate) struct Service {
     url: Uri,
     settings: ClientSettings,
     limits: Limits,
-    /// Created by the first request, which brings the network.
+    /// The client, which is created by the first request, because that brings the network.
     client: OnceLock<HttpClient>,
 }
 
@@ -80,7 +80,7 @@ impl Endpoint {
         )
     }
 
-    /// The same, with the options that name proxies.
+    /// Like [`Self::new`], with the options that name proxies.
     pub(crate) fn with_options(
         settings: &Settings<'_>,
         property: &str,
@@ -171,11 +171,12 @@ impl Service {
                 return Ok(response.into_body());
             }
 
-            let Some(location) = response
-                .headers()
-                .get(LOCATION)
-                .filter(|_| status.is_redirection())
-            else {
+            let location = if status.is_redirection() {
+                response.headers().get(LOCATION)
+            } else {
+                None
+            };
+            let Some(location) = location else {
                 let answer: Value = serde_json::from_slice(response.body()).unwrap_or_default();
                 return Err(FetchError::Status {
                     status,

@@ -23,7 +23,7 @@ pub enum SettingsError {
     InvalidValue {
         /// The property or option.
         name: String,
-        /// Its value.
+        /// The value of the property or option.
         value: String,
     },
     /// A property names a class that is none of Kafka's own.
@@ -31,7 +31,7 @@ pub enum SettingsError {
     UnsupportedClass {
         /// The property.
         name: String,
-        /// Its value.
+        /// The class that the property names.
         class: String,
         /// The usual class, without its package.
         supported: &'static str,
@@ -206,13 +206,13 @@ pub enum RedirectionError {
     /// The location is malformed, or names a user.
     #[error("with a location that is no URL for HTTP or HTTPS")]
     InvalidLocation,
-    /// It leads from HTTPS to HTTP, or the other way.
+    /// The redirection leads from HTTPS to HTTP, or the other way.
     #[error("with a redirection to {0}, which has another scheme")]
     OtherScheme(String),
-    /// It would take a form to another host or port.
+    /// The redirection would take a form to another host or port.
     #[error("with a redirection to {0}, another server, which must not get the client's secret")]
     OtherServer(String),
-    /// It would turn the POST of a form into a GET.
+    /// The redirection would turn the POST of a form into a GET.
     #[error("with a redirection to {0}, which would not get the form")]
     OtherMethod(String),
 }

@@ -4,7 +4,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::Value;
 
-/// A token is parsed before its sender is known. Even those with hundreds of roles are smaller.
+/// The maximum size of a token, which is parsed before its sender is known. Even tokens with hundreds of roles are
+/// smaller.
 const BYTES_MAX: usize = 64 * 1024;
 
 /// A token whose signature has not been checked.
@@ -16,7 +17,7 @@ pub(crate) struct Jwt<'a> {
     pub(crate) signature: Vec<u8>,
 }
 
-/// Some services add padding, although the standard forbids it.
+/// Decodes a part of a token. Some services add padding, although the standard forbids it.
 pub(crate) fn decode(text: &str) -> Option<Vec<u8>> {
     URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok()
 }
@@ -28,9 +29,11 @@ pub(crate) fn encode(bytes: impl AsRef<[u8]>) -> String {
 impl<'a> Jwt<'a> {
     /// Returns `None` if the token is malformed or larger than 64 KiB.
     pub(crate) fn parse(token: &'a str) -> Option<Self> {
-        let (signed, signature) = token
-            .rsplit_once('.')
-            .filter(|_| token.len() <= BYTES_MAX)?;
+        if token.len() > BYTES_MAX {
+            return None;
+        }
+
+        let (signed, signature) = token.rsplit_once('.')?;
         let (header, claims) = signed.split_once('.')?;
         let object = |text| {
             serde_json::from_slice(&decode(text)?)

@@ -6,7 +6,7 @@ use serde_json::Value;
 use crate::error::FetchError;
 use crate::jwt::{self, Jwt};
 
-/// Shared secrets are left out: in a published set, they would let everyone sign.
+/// The supported algorithms. Shared secrets are left out: in a published set, they would let everyone sign.
 pub(crate) const ALGORITHMS: [&str; 9] = [
     "RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "EdDSA",
 ];
@@ -43,7 +43,7 @@ struct Key {
 #[derive(Debug)]
 pub(crate) struct KeySet {
     keys: Vec<Key>,
-    /// The others, each with its id and the reason why it cannot be used.
+    /// The other keys, each with its id and the reason why it cannot be used.
     skipped: Vec<(Option<String>, KeyError)>,
 }
 

@@ -1,8 +1,17 @@
 //! SASL OAUTHBEARER (KIP-255, KIP-768) with Kafka's settings: a [`Validator`] for listeners, and a [`TokenSource`] for
 //! nodes and tools that log in.
 //!
+//! # The way of a login
+//! [`TokenSource::message`] makes the client's message from its current token. The node passes it to
+//! [`Validator::validate`], which checks the claims (`claims.rs`) and the signature (`keys.rs`), and returns a
+//! [`ValidatedToken`] with the user and the lifetime of the session.
+//!
 //! Keys and tokens are fetched by tasks of their own. A login waits for them only if it cannot do with the previous
-//! ones, so a slow service delays no other connection. No error or log line contains a token or a secret.
+//! ones, so a slow service delays no other connection.
+//!
+//! # What this crate may not do
+//! No error or log line contains a token or a secret. The network, the disk and the clock come from an
+//! [`OAuthContext`], so that a simulation can replace them.
 
 mod assertion;
 #[cfg(test)]

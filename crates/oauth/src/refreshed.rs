@@ -11,9 +11,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::RefreshError;
 
-/// Unauthenticated clients can cause a fetch. They must not be able to flood the service.
-const PAUSE_ON_REQUEST: Duration = Duration::from_secs(1);
-const PAUSE_MIN: Duration = Duration::from_millis(10);
+/// The minimum delay before a fetch on request. Unauthenticated clients can cause one, and must not be able to flood
+/// the service.
+const DELAY_ON_REQUEST: Duration = Duration::from_secs(1);
+const DELAY_MIN: Duration = Duration::from_millis(10);
 
 struct State<T> {
     value: Option<Arc<T>>,
@@ -23,7 +24,7 @@ struct State<T> {
     error: Option<RefreshError>,
 }
 
-/// Dropping it ends the task.
+/// A value that a task keeps current. Dropping it ends the task.
 pub(crate) struct RefreshedValue<T> {
     state: watch::Receiver<State<T>>,
     request: Arc<Notify>,
@@ -50,16 +51,16 @@ impl<T: Send + Sync + 'static> RefreshedValue<T> {
         let mut task = JoinSet::new();
         let requested = Arc::clone(&request);
         let refreshing = async move {
-            let mut pause = Duration::ZERO;
+            let mut delay = Duration::ZERO;
             loop {
                 let started = Instant::now();
                 let fetching = fetch();
                 let fetched = fetching.await;
-                publisher.send_modify(|state| pause = state.record(started, fetched, &mut backoff));
-                sleep(pause.min(PAUSE_ON_REQUEST)).await;
+                publisher.send_modify(|state| delay = state.record(started, fetched, &mut backoff));
+                sleep(delay.min(DELAY_ON_REQUEST)).await;
 
                 // Both outcomes lead to the next attempt.
-                let _ = timeout(pause.saturating_sub(PAUSE_ON_REQUEST), requested.notified()).await;
+                let _ = timeout(delay.saturating_sub(DELAY_ON_REQUEST), requested.notified()).await;
             }
         };
 
@@ -109,7 +110,7 @@ impl<T: Send + Sync + 'static> RefreshedValue<T> {
 }
 
 impl<T> State<T> {
-    /// Returns the next pause.
+    /// Records the result of an attempt, and returns the delay until the next one.
     fn record(
         &mut self,
         started: Instant,
@@ -119,7 +120,7 @@ impl<T> State<T> {
         self.attempted = Some(started);
 
         let former_error = self.error.take().map(|error| error.to_string());
-        PAUSE_MIN.max(match fetched {
+        DELAY_MIN.max(match fetched {
             Ok((value, due)) => {
                 if former_error.is_some() {
                     tracing::info!(former_error, "OAuth: the service answers again");

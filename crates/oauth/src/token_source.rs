@@ -55,7 +55,7 @@ pub struct TokenSource {
     schedule: RefreshSchedule,
     backoff: Backoff,
     extensions: Vec<(String, String)>,
-    /// Started by the first login.
+    /// The current token. The first login starts fetching it.
     current: OnceLock<RefreshedValue<Token>>,
 }
 

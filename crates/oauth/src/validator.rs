@@ -30,7 +30,7 @@ const FILE_INTERVAL: Duration = Duration::from_secs(5);
 /// Validates the tokens of one listener.
 pub struct Validator {
     rules: ClaimRules,
-    /// `None` for unsigned tokens.
+    /// The issuer's keys. `None` for unsigned tokens.
     keys: Option<RefreshedValue<KeySet>>,
     clock: Arc<dyn WallClock>,
 }

@@ -10,14 +10,14 @@ pub(crate) const LOG: &str = "log";
 /// The column family for values, by name.
 pub(crate) const META: &str = "meta";
 
-/// Required by RocksDB, but unused.
+/// The default column family, which RocksDB requires, but which is unused.
 const DEFAULT: &str = "default";
 
-/// Small, because entries are read either soon after they were written or once after a restart.
+/// The size of the block cache. It is small, because entries are read soon after their write, or once after a restart.
 const BLOCK_CACHE_BYTES: usize = 512 * 1024;
 /// Memory for entries that have not been written to a table yet.
 const WRITE_BUFFER_BYTES: usize = 4 * 1024 * 1024;
-/// Memory is allocated in blocks of this size.
+/// The size of the blocks in which memory is allocated.
 const ARENA_BLOCK_BYTES: usize = 64 * 1024;
 /// Column families that are rarely written prevent the write-ahead log from shrinking. Above
 /// this size, they are flushed.

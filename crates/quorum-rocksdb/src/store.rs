@@ -55,7 +55,8 @@ impl RocksDbStore {
     }
 }
 
-/// RocksDB takes a folder without `CURRENT` for a new database, and removes whatever else lies in it.
+/// Refuses a folder that has the files of a database but no `CURRENT`. RocksDB would mistake it for a new database, and
+/// remove whatever else lies in it.
 #[expect(clippy::disallowed_methods, reason = "RocksDB uses the real disk")]
 fn check_names(folder: &Path) -> io::Result<()> {
     if folder.join("CURRENT").exists() {
@@ -254,7 +255,7 @@ impl MetadataLogStore for RocksDbStore {
             return;
         };
 
-        // Everything written must be durable once the store is closed, even if nobody requested a sync.
+        // Everything written must be durable once the store is closed, even if no sync was requested.
         if let Err(error) = database.flush_wal(true) {
             tracing::error!(%error, "cannot sync the metadata log while closing it");
         }

@@ -10,7 +10,7 @@ use rocksdb::DB;
 
 use crate::store::to_io_error;
 
-/// The thread only waits for the disk and runs callbacks.
+/// The size of the thread's stack. The thread only waits for the disk and runs callbacks.
 const STACK_BYTES: usize = 256 * 1024;
 
 #[derive(Debug)]

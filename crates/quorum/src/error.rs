@@ -60,7 +60,7 @@ pub enum QuorumError {
     Damaged {
         /// The file or folder.
         path: PathBuf,
-        /// What is wrong with it.
+        /// What is wrong with the file or folder.
         reason: String,
     },
     /// The log has lost entries that had been durable.
@@ -72,7 +72,7 @@ pub enum QuorumError {
         path: PathBuf,
         /// Where the log ends.
         found: String,
-        /// Where it should end at the earliest.
+        /// Where the log should end at the earliest.
         expected: String,
     },
     /// The folder holds the metadata log of an Apache Kafka.
@@ -147,7 +147,7 @@ pub enum QuorumError {
     Start {
         /// The folder.
         path: PathBuf,
-        /// Why.
+        /// The reason for the failure.
         reason: String,
     },
 }

@@ -6,9 +6,10 @@
 use dohle_metadata::Image;
 use dohle_seams::{Offload, OffloadExt};
 
-/// So many partitions or records take about ten milliseconds. For fewer, another thread is not worth its cost.
+/// The number of partitions or records that take about ten milliseconds. For fewer, another thread is not worth its
+/// cost.
 pub(crate) const MANY: usize = if cfg!(test) { 10 } else { 2000 };
-/// About the size of that many records.
+/// The approximate size of [`MANY`] records.
 pub(crate) const MANY_BYTES: usize = 100 * MANY;
 
 /// Whether work on all partitions of this metadata would hold up heartbeats.

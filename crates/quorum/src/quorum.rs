@@ -52,7 +52,7 @@ use crate::store::{snapshot, snapshot_trigger, stalls};
 
 /// Threads for the files of the log and of the vote.
 const LOG_THREADS: usize = 4;
-/// The pool for the store's reads and writes, which normally hit the page cache and must not wait behind a sync.
+/// The pool for the store's reads and writes, which normally hit the page cache and must not wait for a sync.
 pub(crate) const STORE_POOL: &str = "quorum-store";
 /// The pool in which the active controller of a large cluster decides.
 pub(crate) const DECISIONS_POOL: &str = "decisions";
@@ -63,9 +63,10 @@ const MAILBOX_SIZE: usize = 1024;
 /// The queue size for the consensus library, whose default uses megabytes.
 const QUEUE_SIZE: u64 = 1024;
 /// The number of entries kept before a snapshot, so that a slow replica does not need the whole snapshot.
-const ENTRIES_BEHIND_SNAPSHOT: u64 = if cfg!(test) { 20 } else { 10_000 };
-/// Larger than the number of entries kept, so that a lagging replica receives entries as long as they are available.
-const REPLICATION_LAG_MAX: u64 = 2 * ENTRIES_BEHIND_SNAPSHOT;
+const ENTRIES_BEFORE_SNAPSHOT: u64 = if cfg!(test) { 20 } else { 10_000 };
+/// The lag from which a replica gets a snapshot. It is larger than the number of entries kept, so that a lagging
+/// replica receives entries as long as they are available.
+const REPLICATION_LAG_MAX: u64 = 2 * ENTRIES_BEFORE_SNAPSHOT;
 
 /// How long a planned stop waits until another replica leads, in addition to the lease, which grows with the distance.
 const HANDOVER_MAX: Duration = Duration::from_secs(2);
@@ -80,7 +81,7 @@ pub struct QuorumOptions {
     pub config: Arc<ServerConfig>,
     /// The id of the cluster that the directory was formatted for.
     pub cluster_id: String,
-    /// `directory.id` of the metadata log directory.
+    /// The `directory.id` of the metadata log directory.
     pub directory_id: DirectoryId,
     /// The metadata log directory, formatted and locked.
     pub metadata_directory: PathBuf,
@@ -115,7 +116,7 @@ pub struct Quorum {
     tasks: Tasks,
 }
 
-/// Aborted when the replica is dropped.
+/// The tasks of a replica, which are aborted when it is dropped.
 #[derive(Debug, Default)]
 struct Tasks(Vec<JoinHandle<()>>);
 
@@ -345,11 +346,8 @@ impl Quorum {
         std::mem::take(&mut self.tasks).end().await;
 
         // If no other voter has taken over, the controller has made decisions until now.
-        if let Some(way_back) = self
-            .service
-            .way_back
-            .as_ref()
-            .filter(|_| self.metrics.leads())
+        if let Some(way_back) = &self.service.way_back
+            && self.metrics.leads()
         {
             way_back.settle(&self.raft, &self.metrics).await;
         }
@@ -379,7 +377,7 @@ struct StoredState {
     lost_entries: Arc<LostEntries>,
     machine: StateMachine,
     new_cluster: NewCluster,
-    /// `None` unless this voter was one of Apache Kafka.
+    /// What the voter remembers of Apache Kafka. `None` unless it was one of Kafka's.
     adopted: Option<AdoptedVoter>,
     moved_voters: MovedVoters,
     /// Whether `dohle recover` has kept former metadata here.
@@ -578,7 +576,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
 
 /// What the parts of a starting replica share.
 struct Startup {
-    /// Its blocking work runs on the threads for the log and the vote.
+    /// The environment, whose blocking work runs on the threads for the log and the vote.
     environment: Environment,
     snapshot_work: Arc<dyn Offload>,
     config: Arc<ServerConfig>,
@@ -915,9 +913,9 @@ fn open(
                 .last_membership()
                 .map_err(storage())?
                 .or(snapshot.map(|meta| meta.last_membership));
-            let Some(snapshot_end) =
-                snapshot_end.filter(|_| members.is_some_and(|it| it.voter_ids().count() > 1))
-            else {
+            let has_other_voters = members.is_some_and(|it| it.voter_ids().count() > 1);
+            let snapshot_end = if has_other_voters { snapshot_end } else { None };
+            let Some(snapshot_end) = snapshot_end else {
                 let reason = "the snapshot with the beginning of the metadata log is missing";
                 return Err(QuorumError::Damaged {
                     path: folder.to_owned(),
@@ -1004,7 +1002,7 @@ fn raft_config(timeouts: &Timeouts, cluster_id: &str) -> Config {
         quorum_loss_probe_interval: None,
         // The library's policy counts entries; `snapshot_trigger` counts bytes and time.
         snapshot_policy: SnapshotPolicy::Never,
-        max_in_snapshot_log_to_keep: ENTRIES_BEHIND_SNAPSHOT,
+        max_in_snapshot_log_to_keep: ENTRIES_BEFORE_SNAPSHOT,
         replication_lag_threshold: REPLICATION_LAG_MAX,
         api_channel_size: Some(QUEUE_SIZE),
         notification_channel_size: Some(QUEUE_SIZE),

@@ -5,13 +5,13 @@ use x509_parser::asn1_rs::{Any, Class, FromBer, Tag, ToDer};
 
 /// The type of content that is neither signed nor encrypted. In a store, its bytes are encoded elements again.
 pub(crate) const DATA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.7.1");
-/// Stores have about 20 levels.
+/// The maximum depth of elements. Stores have about 20 levels.
 const DEPTH_MAX: usize = 40;
 
 /// What becomes of the bytes in content of the type [`DATA`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Data {
-    /// They stay as the MAC of the store covers them.
+    /// The bytes stay as the MAC of the store covers them.
     Kept,
     Rewritten,
 }

@@ -10,7 +10,7 @@ use crate::{cipher_suites, host_name};
 /// The names and addresses by which a client that checks them can reach a listener.
 #[derive(Clone, Debug, Default)]
 pub struct CertifiedHosts {
-    /// They may contain asterisks.
+    /// The host names, which may contain asterisks.
     pub names: Vec<String>,
     /// The IP addresses.
     pub addresses: Vec<IpAddr>,

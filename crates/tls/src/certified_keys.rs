@@ -82,7 +82,9 @@ impl CertifiedKeys {
             let missing = host_name::alternatives(&old)
                 .iter()
                 .find(|name| !names.contains(name));
-            if let Some(missing) = missing.filter(|_| !allowed.alternative) {
+            if !allowed.alternative
+                && let Some(missing) = missing
+            {
                 return Err(TlsError::NameChange(
                     NameChangeError::MissingAlternativeName(missing.to_string()),
                 ));
@@ -208,7 +210,7 @@ fn certify(entry: KeyEntry, provider: &CryptoProvider) -> Result<CertifiedKey, S
             !chain.contains(it) && CanonicalName::of(content.subject()) == name
         });
 
-        // A renewed CA has the name of its predecessor. Only the signature tells them apart, or the dates if the key
+        // A renewed CA has the name of its predecessor. Only the signature distinguishes them, or the dates if the key
         // has stayed.
         let issuers = named.filter_map(|issuer| {
             let verified = signatures::verify(

@@ -1,8 +1,17 @@
 //! TLS for connections, as Apache Kafka's brokers and clients speak it.
 //!
 //! [`ServerTls`] and [`ClientTls`] wrap a [`ByteStream`](dohle_network::ByteStream) in another one that encrypts. Both
-//! read keys and certificates from the formats that Java's tools write, and decide about certificates as Java does
-//! where that is safe:
+//! are made from [`TlsOptions`], and read keys and certificates from the formats that Java's tools write. This crate
+//! opens no connections, and knows nothing of the requests in them.
+//!
+//! # The way of a connection
+//! A [`TlsAcceptor`] wraps each stream that its listener accepts. The handshake runs in the connection's task, when
+//! the stream is first polled (`stream.rs`). rustls speaks the protocol, and asks `trust.rs` about the peer's
+//! certificate, for which `path.rs` finds a certification path. [`PrincipalRules`] then turn the name in a client's
+//! certificate into its principal.
+//!
+//! # Which certificates are accepted
+//! Both ends decide as Java does where that is safe:
 //! - A certificate that is itself in the trust store is accepted as it is, whatever it says about its use or its dates.
 //! - Any other needs a valid certification path (RFC 5280). It may be of X.509 version 1, which `openssl x509 -req`
 //!   makes unless it is given extensions.

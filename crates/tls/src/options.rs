@@ -48,12 +48,12 @@ impl fmt::Debug for Store {
 /// Whether a server wants certificates from its clients, as in `ssl.client.auth`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ClientAuth {
-    /// It does not ask for one.
+    /// The server does not ask for a certificate.
     #[default]
     None,
-    /// It asks for one. Clients without are accepted, clients with a bad one are not.
+    /// The server asks for a certificate. Clients without one are accepted, clients with a bad one are not.
     Requested,
-    /// Only clients with a good one are accepted.
+    /// Only clients with a good certificate are accepted.
     Required,
 }
 
@@ -76,13 +76,13 @@ pub struct TlsOptions {
     /// The trusted certificates, which may also sign those of peers. Without them, a server accepts no client
     /// certificates, and a client trusts the system's roots.
     pub trust: Option<Store>,
-    /// Only servers use it.
+    /// Whether clients need a certificate. Only servers use this.
     pub client_auth: ClientAuth,
-    /// Kafka's names, `TLSv1.2` and `TLSv1.3`. Older versions are ignored beside one of these, as Java ignores them.
-    /// Empty: both.
+    /// The protocol versions by Kafka's names, `TLSv1.2` and `TLSv1.3`. Older versions are ignored beside one of these,
+    /// as Java ignores them. An empty list stands for both.
     pub protocols: Vec<String>,
-    /// Java's or OpenSSL's names; empty: all that are safe. Unsupported ones (CBC, static RSA) are an error that names
-    /// them.
+    /// The cipher suites by Java's or OpenSSL's names. An empty list stands for all that are safe. Unsupported ones
+    /// (CBC, static RSA) are an error that names them.
     pub cipher_suites: Vec<String>,
     /// For clients: whether the server's certificate must name the host.
     pub checks_host_name: bool,

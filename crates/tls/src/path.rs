@@ -85,8 +85,8 @@ pub(crate) struct TrustAnchor {
 }
 
 impl TrustAnchor {
-    /// `None` if the certificate belongs to a single host, which could otherwise pretend to be any other. Certificates
-    /// before version 3 have no extensions with which they could say.
+    /// Creates an anchor. `None` if the certificate belongs to a single host, which could otherwise pretend to be any
+    /// other. Certificates before version 3 have no extensions with which they could say so.
     pub(crate) fn new(certificate: &CertificateDer<'static>) -> Option<Self> {
         let content = parse(certificate).ok()?;
         let is_authority = (content.version().0 < X509Version::V3.0
@@ -127,7 +127,7 @@ impl<'a> Candidate<'a> {
         }
     }
 
-    /// Whether a CA has issued it to itself, usually for a new key.
+    /// Whether a CA has issued the certificate to itself, usually for a new key.
     fn is_self_issued(&self) -> bool {
         self.subject == self.issuer
     }
@@ -143,7 +143,7 @@ enum IssuerIndex {
 /// A depth-first search, because a name can belong to several certificates once a CA has been renewed.
 struct Search<'a> {
     validator: PathValidator<'a>,
-    /// The first is the peer's own.
+    /// The certificates that the peer has sent. The first is its own.
     candidates: &'a [Candidate<'a>],
     issuers_left: usize,
     /// The results so far, by issuer and candidate. Many paths have the same pair, and any stranger can make a node

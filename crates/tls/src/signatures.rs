@@ -26,9 +26,9 @@ const RSA_BITS: RangeInclusive<usize> = 2048..=8192;
 /// Why a signature does not count.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum SignatureError {
-    /// Another key has made it, or the certificate was changed.
+    /// Another key has made the signature, or the certificate was changed.
     Invalid,
-    /// It cannot be verified, for this reason.
+    /// The signature cannot be verified, for this reason.
     Unsupported(String),
 }
 
@@ -190,21 +190,22 @@ fn pss_parameters(algorithm: &AlgorithmIdentifier<'_>) -> Option<(Oid<'static>, 
 }
 
 fn curve<'a>(key: &SubjectPublicKeyInfo<'a>) -> Option<Oid<'a>> {
-    let parameters = key.algorithm.parameters.as_ref();
-    parameters
-        .filter(|_| key.algorithm.algorithm == ids::OID_KEY_TYPE_EC_PUBLIC_KEY)?
-        .clone()
-        .oid()
-        .ok()
+    if key.algorithm.algorithm != ids::OID_KEY_TYPE_EC_PUBLIC_KEY {
+        return None;
+    }
+
+    key.algorithm.parameters.as_ref()?.clone().oid().ok()
 }
 
 fn rsa_numbers<'a>(key: &'a SubjectPublicKeyInfo<'_>) -> Option<RSAPublicKey<'a>> {
     let is_rsa =
         [ids::OID_PKCS1_RSAENCRYPTION, ids::OID_PKCS1_RSASSAPSS].contains(&key.algorithm.algorithm);
-    RSAPublicKey::from_der(&key.subject_public_key.data)
-        .ok()
-        .filter(|_| is_rsa)
-        .map(|(_, numbers)| numbers)
+    if !is_rsa {
+        return None;
+    }
+
+    let (_, numbers) = RSAPublicKey::from_der(&key.subject_public_key.data).ok()?;
+    Some(numbers)
 }
 
 /// A big-endian number without leading zeros.

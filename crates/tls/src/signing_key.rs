@@ -84,7 +84,7 @@ impl SigningKey {
         Ok(signature.to_bytes().to_vec())
     }
 
-    /// Java leaves out the public half of such keys, which ring would need.
+    /// The key as one for P-256. Java leaves out the public half of such keys, which ring would need.
     fn p256(&self) -> Option<p256::ecdsa::SigningKey> {
         let (curve, key) = match &self.0 {
             PrivateKeyDer::Pkcs8(key) => {
@@ -100,9 +100,10 @@ impl SigningKey {
             }
             _ => return None,
         };
+        if curve != P_256 {
+            return None;
+        }
 
-        p256::ecdsa::SigningKey::from_slice(key.private_key)
-            .ok()
-            .filter(|_| curve == P_256)
+        p256::ecdsa::SigningKey::from_slice(key.private_key).ok()
     }
 }

@@ -51,7 +51,8 @@ impl Format {
     reason = "stores belong to the machine, not to the data of a node, and simulated nodes have none"
 )]
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
-    /// A dynamic setting can name any file, also one without an end. A system's certificates take 200 KB.
+    /// The maximum size of a store. A dynamic setting can name any file, also one without an end. A system's
+    /// certificates take 200 KB.
     const BYTES_MAX: u64 = 16 << 20;
 
     let mut bytes = Vec::new();

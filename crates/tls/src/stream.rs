@@ -45,7 +45,7 @@ pub(crate) struct TlsStream {
     connection: Connection,
     stage: Stage,
     peer_name: Option<String>,
-    /// Received, but not decrypted yet.
+    /// The bytes that have been received, but not decrypted yet.
     received: BytesMut,
     /// Whether anything was ever received.
     has_received: bool,
@@ -60,7 +60,7 @@ pub(crate) struct TlsStream {
     /// request.
     holds_tickets: bool,
     is_abandoned: bool,
-    /// Turns the name in the peer's certificate into that of its principal.
+    /// The rules that turn the name in the peer's certificate into the name of its principal.
     rules: Option<Arc<PrincipalRules>>,
 }
 
@@ -230,7 +230,7 @@ impl TlsStream {
     }
 
     /// Moves decrypted bytes to the caller's buffer. Returns their number.
-    fn take(&mut self, buffer: &mut BytesMut, limit: usize) -> io::Result<usize> {
+    fn move_decrypted(&mut self, buffer: &mut BytesMut, limit: usize) -> io::Result<usize> {
         let mut reader = self.connection.reader();
         let mut taken = 0;
         while taken < limit && self.decrypted_bytes > 0 {
@@ -270,7 +270,7 @@ impl TlsStream {
                     .first()
                     .is_some_and(|first| FIRST_BYTES.contains(first))
             {
-                // An alert could be taken for the size of a response.
+                // An alert could be mistaken for the size of a response.
                 return Poll::Ready(Err(io::Error::new(
                     io::ErrorKind::InvalidData,
                     "the peer does not speak TLS",
@@ -391,7 +391,7 @@ impl ByteStream for TlsStream {
         let mut count = 0;
         while count < limit {
             if self.decrypted_bytes > 0 {
-                count += self.take(buffer, limit - count)?;
+                count += self.move_decrypted(buffer, limit - count)?;
                 continue;
             }
             if self.is_ended {

@@ -24,9 +24,9 @@ use crate::{signatures, stores};
 #[derive(Debug)]
 pub(crate) struct TrustStore {
     certificates: Vec<CertificateDer<'static>>,
-    /// Those that may sign others.
+    /// The certificates that may sign others.
     anchors: Vec<TrustAnchor>,
-    /// The subjects of all. Some clients choose their certificate by them.
+    /// The subjects of all certificates. Some clients choose their certificate by them.
     pub(crate) subjects: Vec<DistinguishedName>,
     pub(crate) algorithms: WebPkiSupportedAlgorithms,
 }

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 /// How long an attempt counts.
 const WINDOW: Duration = Duration::from_secs(60);
-/// The limit for one user from one address. Those who guess from elsewhere cannot lock the user out.
+/// The limit for one user from one address. Guesses from elsewhere cannot lock the user out.
 const OF_USER_MAX: usize = 5;
 /// The limit for all users from one address, which may be that of a proxy.
 const OF_ADDRESS_MAX: usize = 60;

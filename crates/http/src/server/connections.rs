@@ -27,7 +27,7 @@ use crate::stream::HttpStream;
 
 /// The size of the largest head. The name of a group may have 32 KiB.
 const HEAD_BYTES_MAX: usize = 128 * 1024;
-/// The pause after an error such as too many open files.
+/// The delay after an error such as too many open files.
 const ACCEPT_AGAIN: Duration = Duration::from_secs(1);
 /// How long a shutdown waits for the requests that are under way.
 const SHUTDOWN_TIME_MAX: Duration = Duration::from_secs(1);
@@ -35,11 +35,12 @@ const SHUTDOWN_TIME_MAX: Duration = Duration::from_secs(1);
 /// How a server treats its connections.
 #[derive(Clone, Debug)]
 pub struct ServerOptions {
-    /// Names the server in the log.
+    /// The name of the server in the log.
     pub name: &'static str,
-    /// `None` for plain HTTP.
+    /// The encryption. `None` for plain HTTP.
     pub tls: Option<ServerTls>,
-    /// Further connections wait. Within a node, they would take the file descriptors of its logs.
+    /// The maximum number of connections. Further ones wait. Within a node, they would take the file descriptors of its
+    /// logs.
     pub connections_max: usize,
     /// How long a client may take for the TLS handshake, and to send the head of its next request.
     pub head_time_max: Duration,

@@ -14,7 +14,7 @@ pub const KEY_STORE: &str = "ssl.keystore.location";
 pub struct ListenerAddress {
     /// The host in lower case, if it was given as a name.
     pub name: Option<String>,
-    /// What it stands for.
+    /// The address that the host and the port stand for.
     pub address: SocketAddr,
 }
 
@@ -67,7 +67,7 @@ pub fn ip_address(host: &str) -> Option<IpAddr> {
         .ok()
 }
 
-/// Listens on `address`. With `is_default`, nobody has asked for its port, so a free one replaces it if it is busy.
+/// Listens on `address`. With `is_default`, its port was not asked for, so a free one replaces it if it is busy.
 ///
 /// # Errors
 /// If the address is busy, or not one of this machine.

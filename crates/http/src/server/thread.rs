@@ -9,7 +9,7 @@ use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 use tokio::task::LocalSet;
 
-/// Parsers of schemas recurse.
+/// The size of the thread's stack. Parsers of schemas recurse.
 const STACK_BYTES: usize = 8 * 1024 * 1024;
 
 /// A running server. It stops when this is dropped.

@@ -30,8 +30,8 @@ impl fmt::Display for Batch {
 /// What happened to an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ApplyResult {
-    /// Its records were replayed.
+    /// The entry's records were replayed.
     Replayed,
-    /// It was ignored, because its controller had lost leadership.
+    /// The entry was ignored, because its controller had lost leadership.
     Ignored,
 }

@@ -24,7 +24,7 @@ const VERSION: i8 = 0;
 const BLANK: i8 = 0;
 const RECORDS: i8 = 1;
 const MEMBERSHIP: i8 = 2;
-/// A membership that is followed by the directory ids of its members. Earlier releases cannot read it.
+/// The code of a membership that is followed by the directory ids of its members. Earlier releases cannot read it.
 const MEMBERSHIP_WITH_DIRECTORIES: i8 = 3;
 
 /// Decodes a complete value. Errors mention `what`.
@@ -294,7 +294,7 @@ pub(crate) fn read_endpoints(reader: &mut Reader<'_>) -> Result<Endpoints, Decod
     Ok(Endpoints(endpoints.ok_or(DecodeError::Null("endpoints"))?))
 }
 
-/// `has_directories` is asked at the place where the directory ids would begin.
+/// Reads a membership. `has_directories` is asked at the place where the directory ids would begin.
 fn read_membership(
     reader: &mut Reader<'_>,
     has_directories: fn(&Reader<'_>) -> bool,

@@ -2,7 +2,7 @@
 //!
 //! Only the founder with the lowest id ever founds, so there are never two first sets of voters. It does so only after
 //! every founder has answered that it is empty, and names each by the directory id in its answer. So a controller that
-//! has lost its disk neither founds a second cluster nor passes for the voter that it was: it joins as any new
+//! has lost its disk neither founds a second cluster nor is mistaken for the voter that it was: it joins as any new
 //! controller does.
 //!
 //! Controllers that were formatted with their voters ask the same question once, to learn whether the cluster exists.
@@ -37,8 +37,8 @@ const ANY_NODE: i32 = -1;
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// How long a controller that was formatted with its voters waits for the others before it stands for election.
 const FIRST_ANSWER_MAX: Duration = Duration::from_secs(2);
-/// How long a founder listens before it counts as empty. Voters that are no founders may have the metadata, and nobody
-/// knows of them until they call.
+/// How long a founder listens before it counts as empty. Voters that are not founders may have the metadata, and they
+/// are unknown until they call.
 const UNTIL_EMPTY: Duration = Duration::from_secs(2);
 const ASK_AGAIN: Duration = Duration::from_millis(200);
 /// How often the log repeats what the founder waits for.
@@ -47,13 +47,13 @@ const REPORT_AGAIN: Duration = Duration::from_secs(30);
 /// What is known about another controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Answer {
-    /// It has never been part of a cluster, at least not with this directory.
+    /// The controller has never been part of a cluster, at least not with this directory.
     Empty(DirectoryId),
-    /// It has committed metadata.
+    /// The controller has committed metadata.
     Metadata,
-    /// It has a log or partitions, or knows of a controller with metadata.
+    /// The controller has a log or partitions, or knows of a controller with metadata.
     Member,
-    /// The reason why it has said neither.
+    /// The controller has given none of the other answers, for this reason.
     Unknown(String),
 }
 
@@ -62,7 +62,7 @@ enum Answer {
 enum Step {
     Found(Vec<ReplicaKey>),
     Join,
-    /// For these founders, each with the reason.
+    /// Wait for these founders, each with the reason.
     Wait(Vec<String>),
 }
 
@@ -131,7 +131,8 @@ impl ReplicaService {
         }
     }
 
-    /// A vote alone does not count: its candidate may have lost its disk before it sent an entry.
+    /// Whether the log is empty. A vote alone does not count: its candidate may have lost its disk before it sent an
+    /// entry.
     async fn has_empty_log(&self) -> bool {
         self.raft
             .with_raft_state(|state| state.log_ids.last().is_none())
@@ -316,7 +317,7 @@ impl ReplicaService {
         match response.error_code {
             _ if FoundingState::from_field(founding).has_metadata() => Answer::Metadata,
             0 if response.body == EMPTY => Answer::Empty(DirectoryId(response.directory_id)),
-            // An earlier release takes the question for a message to another replica.
+            // An earlier release mistakes the question for a message to another replica.
             code if code == 0 || code == ErrorCode::InvalidVoterKey.code() => Answer::Member,
             code if code == ErrorCode::ClusterAuthorizationFailed.code() => Answer::Unknown(
                 "it refuses this node, whose principal must be in super.users".to_owned(),

@@ -1,7 +1,7 @@
 //! Stops a replica whose leader lacks metadata that it has applied.
 //!
 //! Raft rules that out as long as a majority keeps its disks. But voters that were restored from older copies elect a
-//! leader among themselves. The consensus library takes every entry up to the committed index for equal, so this
+//! leader among themselves. The consensus library assumes that all entries up to the committed index are equal, so this
 //! replica would put the leader's later entries on top of its own, and have metadata that no other node has.
 //!
 //! Each message is compared before the library sees it. The log is therefore unchanged, the quorum can be rebuilt from
@@ -29,7 +29,7 @@ pub(crate) struct HistoryCheck {
 }
 
 impl HistoryCheck {
-    /// Compares a message with entries. `previous_decided_at_ms` is what [`decided_at_ms`] has told the leader of the
+    /// Compares a message with entries. `previous_decided_at_ms` is the leader's result of [`decided_at_ms`] for the
     /// entry before them.
     ///
     /// # Errors
@@ -58,7 +58,7 @@ impl HistoryCheck {
     async fn check(&self, leader: &Vote, points: &[MetadataProvenance]) -> io::Result<()> {
         if let Some(contradiction) = self.publications.first_contradiction(points) {
             // A deposed leader may well have other entries, and the library refuses them. The term is read after the
-            // history, so that it is at least that of the leader who has committed it.
+            // history, so that it is at least the term of the leader that has committed the history.
             let own_term = self
                 .raft
                 .with_raft_state(|state| state.vote_ref().leader_id.term)
@@ -96,7 +96,7 @@ impl HistoryCheck {
 }
 
 /// When the last decision up to the entry `last` was made, or [`UNKNOWN_TIME`] unless it was applied recently. This
-/// tells two histories apart whose leaders have had the same term.
+/// distinguishes two histories whose leaders have had the same term.
 pub(crate) fn decided_at_ms(publications: &Publications, last: LogId) -> i64 {
     let wanted = point(last, UNKNOWN_TIME);
     let applied = publications

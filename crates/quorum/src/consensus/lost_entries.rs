@@ -51,12 +51,12 @@ impl LostEntries {
         self.end.lock().map(|(term, index)| log_id(term, index))
     }
 
-    /// The file that says so. Without it, the replica takes part in elections again.
+    /// The path of the file that records the loss. Without it, the replica takes part in elections again.
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Records that the entries up to `end` are lost. Returns whether that is news.
+    /// Records that the entries up to `end` are lost. Returns whether that was not known yet.
     pub(crate) async fn lose(&self, end: Position) -> io::Result<bool> {
         let mut written = self.written.lock().await;
         if *written >= Some(end) {

@@ -29,11 +29,11 @@ use crate::consensus::voter_changes::{VoterChanges, VoterRequest};
 use crate::controller::handle::{ControllerLink, send};
 use crate::error::QuorumError;
 
-/// How often the members are looked at.
+/// How often the members are checked.
 const INTERVAL: Duration = Duration::from_millis(100);
-/// How often an observer asks for the log. The leader may have taken it for gone.
+/// How often an observer asks for the log. The leader may have assumed that it is gone.
 const OBSERVE_AGAIN: Duration = Duration::from_secs(10);
-/// An observer that has not answered for so long is gone. As in Kafka.
+/// The time without an answer after which an observer counts as gone, as in Kafka.
 const SILENCE_MAX: Duration = Duration::from_secs(300);
 const REQUEST_MAX: Duration = Duration::from_secs(5);
 /// The time until the next attempt to become a voter.
@@ -45,7 +45,7 @@ pub(crate) async fn announce_leader(raft: Raft, metrics: Metrics, link: Arc<dyn 
     let mut changes = raft.server_metrics();
     loop {
         let has_others = metrics.member_count() > 1;
-        if let Some(address) = metrics.live_leader().filter(|_| has_others) {
+        if has_others && let Some(address) = metrics.live_leader() {
             link.set_leader(address);
         }
 
@@ -173,10 +173,8 @@ impl Membership {
 
         // A removed leader resigns (KIP-853). The library would let it lead on, because it remains a member as an
         // observer.
-        if let Some(successor) = self
-            .metrics
-            .successor()
-            .filter(|_| self.metrics.has_lost_vote())
+        if let Some(successor) = self.metrics.successor()
+            && self.metrics.has_lost_vote()
         {
             tracing::info!(to = %successor, "handing over the active controller, because this one is no longer a voter");
             // This fails only if the replica has stopped.

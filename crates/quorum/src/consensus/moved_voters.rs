@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use crate::consensus::replica::Endpoints;
 
-/// Each line has a `node.id`, the recorded host and port, and the new ones.
+/// The name of the file. Each line has a `node.id`, the recorded host and port, and the new ones.
 pub(crate) const FILE: &str = "voter-addresses";
 
 /// A host and a port.
@@ -23,7 +23,7 @@ pub(crate) type Address = (String, u16);
 pub(crate) struct MovedVoters(Mutex<BTreeMap<i32, (Address, Address)>>);
 
 impl MovedVoters {
-    /// Blocks.
+    /// Reads the file in `folder`. Blocks.
     pub(crate) fn read(disk: &dyn Disk, folder: &Path) -> io::Result<Self> {
         let bytes = match disk.read_to_end(&folder.join(FILE)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
@@ -52,7 +52,7 @@ impl MovedVoters {
         })?)))
     }
 
-    /// Blocks.
+    /// Writes the file with the new addresses. Blocks.
     pub(crate) fn write(
         disk: &dyn Disk,
         folder: &Path,

@@ -38,9 +38,11 @@ use crate::store::snapshot_store::SnapshotStore;
 
 /// The size of the parts in which a snapshot is sent.
 const PART_BYTES: usize = 1024 * 1024;
-/// A large message may take longer than a small one: a second for so many bytes. Networks and disks are faster.
+/// The number of bytes for which a large message may take a second longer than a small one. Networks and disks are
+/// faster.
 const BYTES_PER_SECOND_MIN: usize = 4 * 1024 * 1024;
-/// A slow disk must not make the sender begin again for ever: a part may take so many times as long as other messages.
+/// How many times as long as other messages a part of a snapshot may take. A slow disk must not make the sender begin
+/// again for ever.
 const SNAPSHOT_PATIENCE: u32 = 3;
 /// The time before the next attempt to send a snapshot that was damaged, or that the receiver could not store.
 const SEND_SNAPSHOT_AGAIN: Duration = Duration::from_secs(1);
@@ -138,7 +140,7 @@ impl ControllerLink for StandaloneLink {
 #[derive(Clone, Debug)]
 pub(crate) struct Peers {
     pub(crate) link: Arc<dyn ReplicaLink>,
-    /// Knows the current addresses. Set once the consensus library runs.
+    /// The source of the current addresses. Set once the consensus library runs.
     pub(crate) members: Arc<OnceLock<Metrics>>,
     pub(crate) offload: Arc<dyn Offload>,
     pub(crate) snapshots: SnapshotStore,
@@ -150,7 +152,7 @@ pub(crate) struct Peers {
     pub(crate) confirmed: Arc<tokio::sync::Mutex<BTreeMap<ReplicaKey, (Vote, LogId)>>>,
     /// The replicas whose node has answered under another key: their log directories are gone.
     pub(crate) replaced: Arc<Mutex<BTreeSet<ReplicaKey>>>,
-    /// Tells the leader of a replica that has lost entries.
+    /// The channel that notifies the leader of a replica that has lost entries.
     pub(crate) reverted: mpsc::Sender<(ReplicaKey, oneshot::Sender<()>)>,
     pub(crate) timeouts: Arc<Timeouts>,
     /// How long another replica may take to answer. The library's own limits allow for neither a slow disk nor a
@@ -171,9 +173,9 @@ pub(crate) struct Peer {
 /// What the receiver of entries compares its own log with.
 #[derive(Clone, Copy, Debug, Default)]
 struct Expectation {
-    /// The last entry that it has confirmed to this leader.
+    /// The last entry that the receiver has confirmed to this leader.
     confirmed: Option<LogId>,
-    /// The entry that precedes those of the message.
+    /// The entry that precedes the entries of the message.
     previous: Option<LogId>,
 }
 
@@ -198,7 +200,7 @@ impl RaftNetworkFactory<Types> for Peers {
 }
 
 impl Peer {
-    /// The library keeps a client when the address of its replica changes.
+    /// The current address of the replica. The library keeps a client when that address changes.
     fn endpoint(&self) -> Option<Endpoint> {
         let current = self
             .peers
@@ -245,7 +247,7 @@ impl Peer {
             .exchange(Lane::Votes, kind, body, self.peers.answer_max, decode)
             .await?;
 
-        // Another voter may have told of the cluster in the meantime.
+        // Another voter may have reported the cluster in the meantime.
         stands()?;
         Ok(response)
     }
@@ -540,7 +542,7 @@ impl RaftNetworkV2<Types> for Peer {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         if !self.peers.snapshots.verify().await {
-            // The library takes the current snapshot anew for each attempt.
+            // The library takes the current snapshot again for each attempt.
             sleep(SEND_SNAPSHOT_AGAIN).await;
             return Err(self
                 .unreachable("the snapshot for it is damaged, and is being replaced")
@@ -601,7 +603,9 @@ impl RaftNetworkV2<Types> for Peer {
                 };
 
                 if is_last {
-                    if let Some(end) = meta.last_log_id.filter(|_| answer == vote) {
+                    if answer == vote
+                        && let Some(end) = meta.last_log_id
+                    {
                         self.on_confirmed(vote, end).await;
                     }
                     return Ok(SnapshotResponse::new(answer));

@@ -39,7 +39,7 @@ impl PeerFoundings {
         self.knows_cluster.load(Ordering::Relaxed)
     }
 
-    /// Takes note of a controller with entries. One of an earlier release does not tell its founding.
+    /// Takes note of a controller with entries. One of an earlier release does not report its founding.
     pub(crate) fn on_entries(&self) {
         self.knows_cluster.store(true, Ordering::Relaxed);
     }

@@ -35,8 +35,8 @@ pub(crate) struct Metrics {
     pub(crate) timeouts: Arc<Timeouts>,
     static_voters: StaticVoters,
     publications: Arc<Publications>,
-    /// The directory ids that replicas have told whose keys have none.
-    told_directories: Arc<Mutex<BTreeMap<i32, DirectoryId>>>,
+    /// The directory ids that replicas have reported, for those whose keys have none.
+    reported_directories: Arc<Mutex<BTreeMap<i32, DirectoryId>>>,
     pub(crate) decisions: Arc<DecisionCounts>,
     pub(crate) foundings: Arc<PeerFoundings>,
     pub(crate) moved_voters: Arc<MovedVoters>,
@@ -63,7 +63,7 @@ impl Metrics {
             timeouts,
             static_voters,
             publications,
-            told_directories: Arc::default(),
+            reported_directories: Arc::default(),
             decisions: Arc::default(),
         }
     }
@@ -71,7 +71,9 @@ impl Metrics {
     /// Notes the directory id with which a replica has answered.
     pub(crate) fn on_answer(&self, replica: ReplicaKey, directory: DirectoryId) {
         if replica.directory == DirectoryId::UNASSIGNED {
-            self.told_directories.lock().insert(replica.id, directory);
+            self.reported_directories
+                .lock()
+                .insert(replica.id, directory);
         }
     }
 
@@ -110,7 +112,7 @@ impl Metrics {
     }
 
     /// Whether the quorum was static, and has become dynamic. The image lags behind the membership after a start, and
-    /// the membership no longer tells once all former voters are gone.
+    /// the membership no longer shows it once all former voters are gone.
     fn is_upgraded(&self, membership: &Membership) -> bool {
         has_recorded_directories(membership)
             || features::has_upgraded_quorum(&self.publications.image())
@@ -132,11 +134,11 @@ impl Metrics {
             return recorded;
         }
 
-        self.told_directories
+        self.reported_directories
             .lock()
             .get(&replica.id)
-            .map_or(replica, |told| ReplicaKey {
-                directory: *told,
+            .map_or(replica, |reported| ReplicaKey {
+                directory: *reported,
                 ..replica
             })
     }
@@ -337,11 +339,15 @@ impl Metrics {
             .is_some()
     }
 
-    /// The voters that a change aims at which has not been completed.
+    /// The voters that an unfinished change aims at.
     pub(crate) fn unfinished_voters(&self) -> Option<BTreeSet<ReplicaKey>> {
         let metrics = self.latest.borrow_watched();
         let configs = metrics.membership_config.membership().get_joint_config();
-        configs.last().filter(|_| configs.len() > 1).cloned()
+        if configs.len() > 1 {
+            configs.last().cloned()
+        } else {
+            None
+        }
     }
 
     /// Whether a completed change of the voters has left this replica without a vote.
@@ -478,13 +484,11 @@ impl Metrics {
             let metrics = self.latest.borrow_watched();
             (metrics.current_leader?, metrics.id)
         };
-        let endpoint = self
-            .endpoints_of(leader)
-            .0
-            .into_iter()
-            .next()
-            .filter(|_| leader != own)?;
+        if leader == own {
+            return None;
+        }
 
+        let endpoint = self.endpoints_of(leader).0.into_iter().next()?;
         Some((endpoint.host, endpoint.port))
     }
 
@@ -501,12 +505,11 @@ impl Metrics {
 
     /// The host and port of the leader, if this replica is the leader or in contact with it.
     pub(crate) fn live_leader(&self) -> Option<(String, u16)> {
-        let is_live = self.has_live_leader();
-        let leader = self
-            .latest
-            .borrow_watched()
-            .current_leader
-            .filter(|_| is_live)?;
+        if !self.has_live_leader() {
+            return None;
+        }
+
+        let leader = self.latest.borrow_watched().current_leader?;
         let endpoint = self
             .endpoints_of(leader)
             .0
@@ -563,8 +566,11 @@ impl Metrics {
     /// The voter that is best prepared to lead next. `None` if this replica does not lead, or no other can.
     pub(crate) fn successor(&self) -> Option<ReplicaKey> {
         let metrics = self.latest.borrow_watched();
-        let may_choose = is_leader(&metrics) && self.is_within_lease(&metrics);
-        let replication = metrics.replication.as_ref().filter(|_| may_choose)?;
+        if !is_leader(&metrics) || !self.is_within_lease(&metrics) {
+            return None;
+        }
+
+        let replication = metrics.replication.as_ref()?;
         let voters = metrics
             .membership_config
             .membership()
@@ -599,17 +605,17 @@ impl fmt::Debug for Metrics {
 /// The state of the metadata log's replica in this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaStatus {
-    /// Kafka's name of its state: `leader`, `candidate`, `follower` or `observer`.
+    /// Kafka's name of the replica's state: `leader`, `candidate`, `follower` or `observer`.
     pub state: &'static str,
     /// The leader's `node.id`, -1 if it is not known.
     pub leader_id: i32,
-    /// Incremented with every election.
+    /// The epoch, which is incremented with every election.
     pub epoch: i32,
-    /// The `node.id` of the replica that it has last voted for, -1 if there is none.
+    /// The `node.id` of the replica that this one has last voted for, -1 if there is none.
     pub voted_for: i32,
-    /// One past its last entry.
+    /// The offset after the replica's last entry.
     pub log_end_offset: i64,
-    /// Its decisions as the leader.
+    /// The decisions that the replica has made as the leader.
     pub decisions: DecisionStatistics,
 }
 
@@ -618,9 +624,9 @@ pub struct ReplicaStatus {
 pub struct QuorumState {
     /// The leader's `node.id`, which is always this node's.
     pub leader_id: i32,
-    /// Incremented with every new leader.
+    /// The leader's epoch, which is incremented with every new leader.
     pub leader_epoch: i32,
-    /// One past the last committed entry.
+    /// The offset after the last committed entry.
     pub high_watermark: i64,
     /// The replicas that vote. An entry is committed once a majority of them has it.
     pub voters: Vec<ReplicaState>,
@@ -635,9 +641,9 @@ pub struct ReplicaState {
     pub replica: ReplicaKey,
     /// The addresses of a voter. Empty for observers, and for a voter that was the only one.
     pub endpoints: Endpoints,
-    /// One past its last entry, as far as the leader knows. `None` if the replica has not reported to the leader yet.
+    /// The offset after the replica's last entry, as far as the leader knows. `None` if it has not reported yet.
     pub log_end_offset: Option<i64>,
-    /// When it last asked the leader for entries.
+    /// When the replica last asked the leader for entries.
     pub progress: Progress,
 }
 
@@ -646,7 +652,7 @@ pub struct ReplicaState {
 pub struct Progress {
     /// The time since the last request of an observer, or the last response of a voter.
     pub since_fetch: Option<Duration>,
-    /// The time since it last had every entry. `None` for a voter that lacks some.
+    /// The time since the replica last had every entry. `None` for a voter that lacks some.
     pub since_caught_up: Option<Duration>,
 }
 
@@ -678,7 +684,11 @@ impl QuorumState {
         let state_of = |replica: ReplicaKey| {
             let followers = metrics.replication.as_ref();
             let matched = followers.and_then(|followers| followers.get(&replica)?.as_ref());
-            let followers_heartbeats = metrics.heartbeat.as_ref().filter(|_| replica != metrics.id);
+            let followers_heartbeats = if replica == metrics.id {
+                None
+            } else {
+                metrics.heartbeat.as_ref()
+            };
             let fetched =
                 followers_heartbeats.and_then(|acked| Some((*acked.get(&replica)?)?.elapsed()));
 
@@ -693,7 +703,7 @@ impl QuorumState {
                 },
                 progress: Progress {
                     since_fetch: fetched,
-                    since_caught_up: fetched.filter(|_| is_caught_up),
+                    since_caught_up: if is_caught_up { fetched } else { None },
                 },
             }
         };

@@ -12,9 +12,9 @@ use dohle_model::DirectoryId;
 /// on data that the node acknowledged but has since lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplicaKey {
-    /// `node.id` of the controller.
+    /// The `node.id` of the controller.
     pub id: i32,
-    /// `directory.id` of its metadata log directory.
+    /// The `directory.id` of the controller's metadata log directory.
     pub directory: DirectoryId,
 }
 
@@ -128,7 +128,11 @@ impl StaticVoters {
         recorded: Option<&Member>,
         is_upgraded: bool,
     ) -> Endpoints {
-        let listed = self.voters.get(&replica.id).filter(|_| !is_upgraded);
+        let listed = if is_upgraded {
+            None
+        } else {
+            self.voters.get(&replica.id)
+        };
         let mut endpoints = listed
             .or(recorded.map(|member| &member.endpoints))
             .cloned()

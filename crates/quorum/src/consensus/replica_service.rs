@@ -54,7 +54,7 @@ pub struct ReplicaService {
     pub(crate) history: HistoryCheck,
     /// Whether the log has said that the quorum knows this voter by another directory.
     pub(crate) has_named_wrong_directory: Arc<AtomicBool>,
-    /// `None` unless this voter can return to Apache Kafka.
+    /// The state of the way back to Apache Kafka. `None` unless this voter can return.
     pub(crate) way_back: Option<Arc<WayBack>>,
 }
 
@@ -77,7 +77,7 @@ impl DurableEnd {
 #[derive(Debug, Default)]
 pub(crate) struct PartialSnapshot {
     size_bytes: u64,
-    /// `None` before the first part.
+    /// The room for the snapshot on the disk. `None` before the first part.
     room: Option<SnapshotSpace>,
 }
 
@@ -88,7 +88,7 @@ impl ReplicaService {
         message.kind == Kind::Observe.code()
     }
 
-    /// `Some` if this voter was adopted from Apache Kafka, and can still return to it.
+    /// The way back, if this voter was adopted from Apache Kafka and can still return to it.
     #[must_use]
     pub fn way_back(&self) -> Option<&WayBack> {
         self.way_back.as_deref()
@@ -103,13 +103,13 @@ impl ReplicaService {
             _ => self.answer_replica(message, peer).await,
         };
 
+        let founding = if is_own_cluster {
+            self.changes.metrics.foundings.field()
+        } else {
+            None
+        };
         ConsensusResponse {
-            founding: self
-                .changes
-                .metrics
-                .foundings
-                .field()
-                .filter(|_| is_own_cluster),
+            founding,
             ..response
         }
     }
@@ -236,7 +236,7 @@ impl ReplicaService {
                     && !request.entries.is_empty()
                     && self.ends_in_term_of(&request.vote).await?
                 {
-                    // The rest of the message tells how far the log is committed.
+                    // The rest of the message says how far the log is committed.
                     request.entries.clear();
                     raft.append_entries(request)
                         .await
@@ -304,7 +304,8 @@ impl ReplicaService {
             }
             Kind::Observe => Err(io::Error::other("only the active controller sends its log")),
             Kind::Snapshot => {
-                // The task goes on if the sender gives up, who may begin again while the library still reads the file.
+                // The task goes on if the sender gives up. The sender may begin again while the library still reads the
+                // file.
                 let service = self.clone();
                 let part = peer_codec::decode_snapshot(body)?;
                 self.history

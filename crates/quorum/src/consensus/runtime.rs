@@ -11,9 +11,9 @@ use std::time::Duration;
 use openraft::impls::TokioRuntime;
 use openraft::{AsyncRuntime, OptionalSend};
 
-/// The library's only other limit, for its own shutdown, is this long.
+/// The library's limits below this time are for messages. Its only other limit, for its own shutdown, is this long.
 const MESSAGE_LIMITS_BELOW: Duration = Duration::from_secs(1);
-/// Longer than the deadline of any message.
+/// The time that replaces those limits, which is longer than the deadline of any message.
 const UNLIMITED: Duration = Duration::from_secs(3600);
 
 #[derive(Debug)]

@@ -33,7 +33,7 @@ pub(crate) struct StateMachine {
     last_applied: Option<LogId>,
     contents: SnapshotContents,
     snapshots: SnapshotStore,
-    /// Where large entries are replayed.
+    /// The pool in which large entries are replayed.
     replays: Arc<dyn Offload>,
     /// Bytes of entries applied since the last snapshot was started.
     unsnapshotted_bytes: watch::Sender<u64>,

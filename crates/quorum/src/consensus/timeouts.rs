@@ -14,13 +14,13 @@ use tokio::time::Instant;
 
 use crate::consensus::types::{Types, Vote};
 
-/// A delay counts for one to two of these periods.
+/// The period of the measurements. A delay counts for one to two of these.
 const PERIOD: Duration = Duration::from_secs(30);
-/// A follower waits for so many times the longest delay.
+/// The multiple of the longest delay for which a follower waits.
 const ELECTION_FACTOR: u32 = 3;
-/// A leader waits longer: the age of its last confirmation reaches two round trips.
+/// The multiple for a leader, which waits longer: the age of its last confirmation reaches two round trips.
 const LEASE_FACTOR: u32 = 4;
-/// A message of the leader before the current one shows that it was only late.
+/// How many leaders are remembered. A message of the leader before the current one shows that it was only late.
 const LEADERS_REMEMBERED: usize = 2;
 
 #[derive(Debug, Default)]
@@ -29,7 +29,7 @@ struct State {
     peaks: VecDeque<(Instant, Duration)>,
     /// When this replica last answered a leader, voted, or stood for election.
     last_contact: Option<Instant>,
-    /// When it last answered each of the latest leaders.
+    /// When this replica last answered each of the latest leaders.
     leaders: VecDeque<(Vote, Instant)>,
     /// The messages of leaders whose responses wait for this replica's disk. The leader sends no heartbeat meanwhile.
     unanswered: usize,
@@ -69,7 +69,7 @@ impl State {
 #[derive(Debug)]
 pub(crate) struct Timeouts {
     pub(crate) heartbeat_interval: Duration,
-    /// No limit grows beyond this. A longer delay is an outage, and says nothing about the next message.
+    /// The maximum of all limits. A longer delay is an outage, and says nothing about the next message.
     max: Duration,
     state: Mutex<State>,
 }
@@ -197,7 +197,7 @@ impl Timeouts {
 pub(crate) struct PendingAppend<'a> {
     timeouts: &'a Timeouts,
     leader: Vote,
-    /// Set if the sender leads no longer.
+    /// Whether the sender no longer leads.
     pub(crate) is_outdated: bool,
 }
 

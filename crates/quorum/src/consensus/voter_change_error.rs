@@ -30,7 +30,7 @@ pub enum VoterChangeError {
     /// The quorum is static.
     #[error("Cluster doesn't support {action} voter because the kraft.version feature is 0")]
     StaticQuorum {
-        /// `adding`, `removing` or `updating`.
+        /// The refused action: `adding`, `removing` or `updating`.
         action: &'static str,
     },
     /// A voter has the same `node.id` already.

@@ -24,7 +24,7 @@ use crate::consensus::replica::{Endpoint, Endpoints, Member, ReplicaKey};
 use crate::consensus::types::{Raft, SeededRuntime};
 use crate::consensus::voter_change_error::{VoterChangeError, list};
 
-/// How often the leader looks whether a new voter has caught up.
+/// How often the leader checks whether a new voter has caught up.
 const PROGRESS_CHECK: Duration = Duration::from_millis(5);
 /// The time before the next attempt to complete a change.
 const COMPLETE_AGAIN: Duration = Duration::from_millis(50);
@@ -191,7 +191,7 @@ impl VoterChanges {
         self.record_own_address(deadline).await?;
 
         // An observer has reported its addresses already.
-        if let Some(endpoints) = endpoints.filter(|_| !is_observer) {
+        if !is_observer && let Some(endpoints) = endpoints {
             self.change(
                 ChangeMembers::AddNodes(BTreeMap::from([(key, endpoints.into())])),
                 deadline,

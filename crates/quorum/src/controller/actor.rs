@@ -29,7 +29,7 @@ use crate::controller::operation::{EntryOutcome, Operation, OperationError, Resp
 use crate::following::subscription::Publications;
 use crate::long_work::{is_large, offload_if};
 
-/// A batch is closed once it has this many records, as in Kafka.
+/// The number of records at which a batch is closed, as in Kafka.
 const BATCH_RECORDS_MAX: usize = 10_000;
 /// The delay before checking again whether leadership has been confirmed.
 const RETRY: Duration = Duration::from_millis(10);
@@ -52,7 +52,7 @@ pub(crate) struct ControllerActor {
     pub(crate) replicas: Arc<dyn ReplicaLink>,
     pub(crate) mailbox: mpsc::Receiver<Operation>,
     pub(crate) settings: ControllerSettings,
-    /// Where a large cluster's decisions are made.
+    /// The pool in which a large cluster's decisions are made.
     pub(crate) decisions: Arc<dyn Offload>,
     pub(crate) changes: VoterChanges,
     /// The term in which this node is the active controller, or `None` if it is not.
@@ -103,7 +103,8 @@ impl ControllerActor {
 
     /// The term in which this replica leads, if it does. A leader that is cut off from the majority does not.
     fn leading(&self) -> Option<u64> {
-        self.elected_in().filter(|_| self.metrics.has_majority())
+        let term = self.elected_in()?;
+        self.metrics.has_majority().then_some(term)
     }
 
     /// The term for which this replica was elected, unless it knows of another election.

@@ -36,16 +36,16 @@ use crate::kraft::observer::messages::{self, Position, Reply};
 pub const CLUSTER_METADATA: &str = "__cluster_metadata";
 
 /// The time until this process asks again while the active controller changes.
-const ELECTION_PAUSE: Duration = Duration::from_millis(5);
+const ELECTION_DELAY: Duration = Duration::from_millis(5);
 
 /// A controller answers a broker's requests for metadata several times within this time, even without news.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// The time until a postponed request is decided again.
-const POSTPONED_PAUSE: Duration = Duration::from_millis(50);
+const POSTPONED_DELAY: Duration = Duration::from_millis(50);
 
 /// The time until the high watermark is asked for again while Apache Kafka's leader changes.
-const KAFKA_ELECTION_PAUSE: Duration = Duration::from_millis(50);
+const KAFKA_ELECTION_DELAY: Duration = Duration::from_millis(50);
 
 /// The request for the state of the metadata quorum.
 #[must_use]
@@ -119,7 +119,7 @@ pub struct ControllerResponse {
     /// The version of the body.
     pub version: i16,
     /// The offset in the metadata that includes everything that the response reveals or promises. `None` if the
-    /// controller's release does not tell.
+    /// controller's release does not report it.
     pub metadata_offset: Option<i64>,
     /// Whether an earlier attempt got no answer, and may have been carried out.
     pub is_repeated: bool,
@@ -137,9 +137,9 @@ pub enum ControllerKind {
 /// One question in the two forms that the two kinds of controller understand.
 #[derive(Clone, Debug)]
 pub struct EitherCall {
-    /// For Dohle's controllers. Its API also decides which connection is used.
+    /// The form for Dohle's controllers. Its API also decides which connection is used.
     pub dohle: ControllerCall,
-    /// For Apache Kafka's controllers: Fetch or FetchSnapshot.
+    /// The form for Apache Kafka's controllers: Fetch or FetchSnapshot.
     pub kafka: ControllerCall,
     /// With which of the controllers the search begins, unless the active one is known. Any number is valid.
     pub turn: usize,
@@ -150,11 +150,11 @@ pub struct EitherCall {
 pub enum EitherResponse {
     /// The response of Dohle's active controller.
     Dohle(ControllerResponse),
-    /// That of a controller of Apache Kafka, which may not be the active one.
+    /// The response of a controller of Apache Kafka, which may not be the active one.
     Kafka {
         /// The controller's host and port.
         address: (String, u16),
-        /// Its response.
+        /// The controller's response.
         response: ControllerResponse,
     },
 }
@@ -194,7 +194,7 @@ pub trait ControllerLink: Send + Sync + Debug {
     fn on_kafka_response(&self, _asked: &(String, u16), _leader: Option<(String, u16)>) {}
 
     /// Reports that the controller which has answered as the active one belongs to another cluster. Those of earlier
-    /// releases do not tell when a connection opens.
+    /// releases do not report their cluster when a connection opens.
     fn on_other_cluster(&self) {}
 
     /// Adds the hosts and ports of other voters to the places where the active controller is looked for. They replace
@@ -221,7 +221,7 @@ pub trait ControllerLink: Send + Sync + Debug {
 pub struct CommittedResponse<R> {
     /// The response.
     pub response: R,
-    /// The offset in the metadata that includes the decision. `None` if the controller's release does not tell.
+    /// The offset in the metadata that includes the decision. `None` if the controller's release does not report it.
     pub metadata_offset: Option<i64>,
 }
 
@@ -311,7 +311,7 @@ enum ControllerLocation {
 pub struct ControllerHandle {
     location: ControllerLocation,
     publications: Arc<Publications>,
-    /// `None` in a process with a replica of the quorum.
+    /// The means to ask Apache Kafka's controllers. `None` in a process with a replica of the quorum.
     kafka: Option<KafkaSide>,
     /// When the active controller has last answered a request for metadata, in a process without a replica.
     last_followed: Arc<Mutex<Option<Instant>>>,
@@ -323,7 +323,7 @@ pub struct ControllerHandle {
 #[derive(Clone, Debug)]
 pub(crate) struct KafkaSide {
     pub(crate) cluster_id: Arc<str>,
-    /// `None` while the broker follows Dohle's controllers, or none yet.
+    /// The quorum of Apache Kafka. `None` while the broker follows Dohle's controllers, or none yet.
     pub(crate) quorum: watch::Receiver<Option<KafkaQuorumView>>,
 }
 
@@ -433,8 +433,8 @@ impl ControllerHandle {
     }
 
     /// The level of `kraft.version` according to the controllers, if none is in this process. The settings of a broker
-    /// do not tell whether the quorum is dynamic, and the metadata only tells if a static quorum of Dohle has
-    /// become so.
+    /// do not show whether the quorum is dynamic, and the metadata only shows it if a static quorum of Dohle has
+    /// become dynamic.
     #[must_use]
     pub fn remote_kraft_version(&self) -> Option<i16> {
         let ControllerLocation::Remote(link) = &self.location else {
@@ -548,7 +548,7 @@ impl ControllerHandle {
             // This replica has just been elected or replaced. Another process would look for the active controller,
             // too.
             let is_changing = matches!(answer, Err(QuorumError::NotController { .. }));
-            if !is_changing || Instant::now() + ELECTION_PAUSE >= deadline {
+            if !is_changing || Instant::now() + ELECTION_DELAY >= deadline {
                 // Changes are applied to the image before they are answered.
                 let metadata_offset = Some(self.image().metadata_offset());
                 return answer.map(|response| CommittedResponse {
@@ -557,7 +557,7 @@ impl ControllerHandle {
                 });
             }
 
-            sleep(ELECTION_PAUSE).await;
+            sleep(ELECTION_DELAY).await;
         }
     }
 
@@ -652,11 +652,11 @@ impl ControllerHandle {
             }
 
             // The follower finds the leader and its epoch.
-            if Instant::now() + KAFKA_ELECTION_PAUSE >= deadline {
+            if Instant::now() + KAFKA_ELECTION_DELAY >= deadline {
                 return Err(QuorumError::TimedOut);
             }
 
-            sleep(KAFKA_ELECTION_PAUSE).await;
+            sleep(KAFKA_ELECTION_DELAY).await;
             turn += 1;
         }
     }
@@ -722,7 +722,7 @@ impl ControllerHandle {
         }
     }
 
-    /// Reads state of the controller that is not in the metadata, with the controller's time. Waits behind earlier
+    /// Reads state of the controller that is not in the metadata, with the controller's time. Waits for earlier
     /// requests. `None` if this node is not the active controller.
     pub async fn inspect<T: Send + 'static>(
         &self,
@@ -924,11 +924,11 @@ async fn submit<Q: ControllerRequest>(
             };
 
             // The response says what the request has waited for, which a timeout would not.
-            if !Q::is_postponed(&response) || Instant::now() + 2 * POSTPONED_PAUSE >= deadline {
+            if !Q::is_postponed(&response) || Instant::now() + 2 * POSTPONED_DELAY >= deadline {
                 return Ok(response);
             }
 
-            sleep(POSTPONED_PAUSE).await;
+            sleep(POSTPONED_DELAY).await;
         }
     };
 

@@ -251,9 +251,9 @@ impl ControllerRequest for UpdateMirrorRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EntryOutcome {
     Committed,
-    /// It never was in the log, or was ignored there.
+    /// The entry never was in the log, or was ignored there.
     Rejected,
-    /// This replica has stopped or has discarded it, but another one may commit it.
+    /// This replica has stopped or has discarded the entry, but another one may commit it.
     Unknown,
 }
 
@@ -267,7 +267,7 @@ pub(crate) enum OperationError {
         leader: Option<i32>,
     },
     Stopped,
-    /// Its records were proposed, and the leadership has ended before they were committed.
+    /// The operation's records were proposed, and the leadership has ended before they were committed.
     Unconfirmed(PendingEntry),
 }
 

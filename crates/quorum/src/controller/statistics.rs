@@ -14,9 +14,9 @@ pub struct DecisionStatistics {
     pub commits: u64,
     /// The sum of the times from the proposal of an entry until it was applied.
     pub commit_time: Duration,
-    /// Leaders that may lack committed records, because no replica that has them was available.
+    /// The number of leaders that may lack committed records, because no replica that has them was available.
     pub unclean_elections: u64,
-    /// Leaders that had left the ISR, but have every committed record.
+    /// The number of leaders that had left the ISR, but have every committed record.
     pub elections_of_eligible: u64,
 }
 

@@ -11,15 +11,15 @@ use tokio::time::Instant;
 use crate::consensus::quorum_state::{Progress, QuorumState, ReplicaState};
 use crate::consensus::replica::{Endpoints, ReplicaKey};
 
-/// An observer that has not asked for so long is gone. As in Kafka.
+/// The time without a request after which an observer counts as gone, as in Kafka.
 const SILENCE_MAX: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Copy, Debug)]
 struct Observer {
-    /// One past the last entry that it has.
+    /// The offset after the last entry that the observer has.
     end: i64,
     fetched: Instant,
-    /// When it last had everything that was committed.
+    /// When the observer last had everything that was committed.
     caught_up: Option<Instant>,
 }
 

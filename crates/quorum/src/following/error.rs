@@ -13,7 +13,7 @@ pub(super) enum FollowError {
     /// Dohle's controller lacks metadata that the broker has. The text is the controller's message.
     #[error("{0}. If the quorum has been rebuilt, start this broker again. {KEEP_OR_GIVE_UP}")]
     MetadataLost(String),
-    /// The same, for the copy on the disk of a broker that is starting.
+    /// Dohle's controller lacks metadata that is in the copy on the disk of a broker that is starting.
     #[error("{0}. {KEEP_OR_GIVE_UP}")]
     CopyIsAhead(String),
     #[error(transparent)]

@@ -201,7 +201,7 @@ impl MetadataFeed {
 
     /// The response with everything that this replica has applied after `offset`.
     async fn after(&self, offset: i64) -> FollowMetadataResponse {
-        let (end, image) = match self.publications.behind(offset) {
+        let (end, image) = match self.publications.missing_after(offset) {
             (end, MissingMetadata::Entries(entries)) => return self.response(end, None, entries),
             (end, MissingMetadata::Snapshot(image)) => (end, image),
         };
@@ -213,7 +213,7 @@ impl MetadataFeed {
         let mut shared = self.shared.lock().await;
         if let Some(snapshot) = &*shared
             && let (end, MissingMetadata::Entries(entries)) =
-                self.publications.behind(snapshot.offset)
+                self.publications.missing_after(snapshot.offset)
         {
             return self.response(end, Some(snapshot.clone()), entries);
         }

@@ -39,8 +39,8 @@ const ANSWER_MAX: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_millis(50);
 /// The limit of the random addition to [`RETRY`], which keeps brokers from all retrying at the same moment.
 const RETRY_JITTER: Duration = Duration::from_millis(50);
-/// After a refusal, the delay doubles up to this. Kafka's controllers log a stack trace for each request that they
-/// deny.
+/// The limit up to which the delay doubles after refusals. Kafka's controllers log a stack trace for each request that
+/// they deny.
 const RETRY_AFTER_REFUSAL_MAX: Duration = Duration::from_secs(5);
 /// How often Kafka's controllers are asked again without a delay. Finding a leader and its epoch takes that many
 /// requests.
@@ -51,11 +51,11 @@ const REPORTS_MAX: usize = 8;
 /// within seconds.
 const OUTDATED_MAX: Duration = Duration::from_secs(60);
 
-/// The least time between two copies of the metadata on disk, and how many bytes of a copy add a second to it.
-const COPY_PAUSE: Duration = Duration::from_secs(1);
+/// The minimum time between two copies of the metadata on disk, and how many bytes of a copy add a second to it.
+const COPY_INTERVAL_MIN: Duration = Duration::from_secs(1);
 const COPY_BYTES_PER_SECOND: u64 = 200_000;
 
-/// The controller lacks metadata that the broker has.
+/// The error with which the controller reports that it lacks metadata that the broker has.
 pub(crate) const METADATA_LOST: ErrorCode = ErrorCode::OffsetOutOfRange;
 /// In place of the time to wait, this asks a controller only whether it has the broker's history. One of an earlier
 /// release also sends what follows, without waiting.
@@ -197,7 +197,7 @@ async fn keep_copy(
     let mut has_failed = false;
     while committed.changed().await.is_ok() {
         // Changes come in bursts, and during one the disk and the processor have better things to do.
-        sleep(COPY_PAUSE).await;
+        sleep(COPY_INTERVAL_MIN).await;
         committed.mark_unchanged();
 
         let (image, point) = publications.image_with_point();
@@ -208,7 +208,7 @@ async fn keep_copy(
         }
 
         let written = offload.run(move || files.write_copy(&image, point)).await;
-        if let Some(error) = written.as_ref().err().filter(|_| !has_failed) {
+        if !has_failed && let Err(error) = &written {
             tracing::warn!(%error, "cannot store a copy of the metadata, which only `dohle recover` would need");
         }
 
@@ -223,7 +223,7 @@ async fn keep_copy(
 struct FollowerTask {
     files: BrokerFiles,
     stored_founding: Option<Founding>,
-    /// Where copies of the metadata are written, one after the other.
+    /// The pool in which copies of the metadata are written, one after the other.
     copy_work: Arc<dyn Offload>,
     last_followed: Arc<Mutex<Option<Instant>>>,
     link: Arc<dyn ControllerLink>,
@@ -342,7 +342,8 @@ impl FollowerTask {
         }
     }
 
-    /// A broker with a full or failing disk goes on. It merely would not recognize another founding after a restart.
+    /// Stores the founding if it has changed. A broker with a full or failing disk goes on. It merely would not
+    /// recognize another founding after a restart.
     async fn store_founding_if_changed(&mut self) {
         let image = self.publications.image();
         if !image.is_empty()
@@ -378,8 +379,10 @@ impl FollowerTask {
     fn is_unreported(&mut self, failure: &str) -> bool {
         let is_unreported =
             self.reported.len() < REPORTS_MAX && !self.reported.iter().any(|it| it == failure);
-        self.reported
-            .extend(is_unreported.then(|| failure.to_owned()));
+        if is_unreported {
+            self.reported.push(failure.to_owned());
+        }
+
         is_unreported
     }
 
@@ -411,7 +414,7 @@ impl FollowerTask {
     }
 
     /// Asks whether the controller has the history of the copy on this broker's disk, which may be the last one of
-    /// some metadata. Returns `false` if the controller has not told.
+    /// some metadata. Returns `false` if the controller has not said.
     async fn compare_copy(&self) -> Result<bool, FollowError> {
         let files = self.files.clone();
         let end = match self
@@ -614,7 +617,8 @@ impl FollowerTask {
                 // A leader that has resigned goes on naming itself until the next epoch.
                 let has_resigned = leader.as_ref() == Some(address)
                     && self.observer.view().leader_epoch == asked_epoch;
-                (leader.filter(|_| !has_resigned), Outcome::Redirected)
+                let leader = if has_resigned { None } else { leader };
+                (leader, Outcome::Redirected)
             }
             Observation::Outdated => {
                 self.on_outdated_leader()?;

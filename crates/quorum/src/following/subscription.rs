@@ -14,8 +14,8 @@ use tokio::sync::{Notify, watch};
 use crate::consensus::codec;
 use crate::following::broker_progress::BrokerProgress;
 
-/// A follower that is further behind than so many entries receives a snapshot. In a small cluster, so does one that
-/// is further behind than so many records.
+/// The number of entries by which a follower may lag before it receives a snapshot. In a small cluster, the same limit
+/// applies to the number of records.
 const RECENT_MAX: usize = if cfg!(test) { 100 } else { 20_000 };
 /// The number of points kept to recognize followers with another history.
 const POINTS_MAX: usize = 20_000;
@@ -34,7 +34,7 @@ struct PendingDelta {
 }
 
 /// A point in the history of the metadata. Two histories that differ before a point also differ in it. The epoch alone
-/// would not tell them apart: a controller that was restored from a backup counts its epochs from there again.
+/// would not distinguish them: a controller that was restored from a backup counts its epochs from there again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MetadataProvenance {
     /// The offset of the last entry.
@@ -48,7 +48,7 @@ pub struct MetadataProvenance {
 /// The last applied entries, without gaps.
 #[derive(Debug, Default)]
 struct RecentEntries {
-    /// Each is encoded once for all followers, and has the number of its records.
+    /// The entries, each encoded once for all followers, and with the number of its records.
     entries: VecDeque<(MetadataEntry, usize)>,
     record_count: usize,
 }
@@ -99,7 +99,7 @@ impl RecentEntries {
 struct History {
     /// The last points, without gaps, and never empty.
     points: VecDeque<MetadataProvenance>,
-    /// `None` until a follower in another process may need them.
+    /// The recent entries. `None` until a follower in another process may need them.
     recent: Option<RecentEntries>,
 }
 
@@ -145,7 +145,7 @@ impl History {
             return false;
         }
 
-        // Epochs never fall, which tells something about the offsets on either side of the kept points.
+        // Epochs never fall, which says something about the offsets on either side of the kept points.
         if other.offset > self.end().offset {
             return other.epoch < self.end().epoch;
         }
@@ -185,7 +185,7 @@ pub(crate) struct Publications {
     pub(crate) former_founding: OnceLock<Founding>,
 }
 
-/// Tells what a node has of a founding at the moment.
+/// Reports what a node has of a founding at the moment.
 #[derive(Clone, Debug)]
 pub struct OwnFounding(pub(crate) Arc<Publications>);
 
@@ -276,7 +276,7 @@ impl Publications {
     }
 
     /// The last committed point, and the changes that a follower at `offset` needs to reach it.
-    pub(crate) fn behind(&self, offset: i64) -> (MetadataProvenance, MissingMetadata) {
+    pub(crate) fn missing_after(&self, offset: i64) -> (MetadataProvenance, MissingMetadata) {
         let history = self.history.lock();
         let end = history.end();
         if offset >= end.offset {

@@ -1,5 +1,5 @@
-//! Takes over the metadata of an Apache Kafka in its own folder: that of a single node, or that of one voter of a
-//! running quorum.
+//! Takes over the metadata of an Apache Kafka in its own folder, for a single node or for one voter of a running
+//! quorum.
 //!
 //! The partitions need no change, because both write the same format. The quorum continues at the offset and epoch at
 //! which Apache Kafka has stopped, so all epochs that are derived from them keep growing. The log of a single node is
@@ -69,7 +69,7 @@ const COPIED_BYTES: usize = 1024 * 1024;
 pub struct Adoption {
     disk: Arc<dyn Disk>,
     folder: PathBuf,
-    /// `None` if an earlier attempt has already decided, and only has to be completed.
+    /// What is to be adopted. `None` if an earlier attempt has already decided, and only has to be completed.
     found: Option<AdoptionSource>,
 }
 
@@ -81,7 +81,7 @@ struct AdoptionSource {
     /// The key by which the quorum knows this replica.
     key: ReplicaKey,
     converted: ConvertedLog,
-    /// `None` for a single node.
+    /// What a voter remembers of Apache Kafka. `None` for a single node.
     adopted: Option<AdoptedVoter>,
 }
 
@@ -90,7 +90,7 @@ struct AdoptionSource {
 struct ConvertedLog {
     /// What is known to be committed, and its last position.
     snapshot: Option<(LogId, SnapshotContents)>,
-    /// The encoded entries after it, with their indexes.
+    /// The encoded entries after the snapshot, with their indexes.
     entries: Vec<(u64, Bytes)>,
 }
 
@@ -186,7 +186,7 @@ impl Adoption {
             Ok(Owner::Adopting) => None,
             Ok(Owner::Dohle) => return Err(AdoptionError::Dohles(folder)),
             Ok(Owner::Releasing) => return Err(AdoptionError::Releasing(folder)),
-            Ok(Owner::Nobody | Owner::StoreMissing) => {
+            Ok(Owner::Unowned | Owner::StoreMissing) => {
                 return Err(AdoptionError::NotKafkas(folder));
             }
             Err(QuorumError::Storage { path, source }) => {
@@ -238,7 +238,7 @@ impl Adoption {
     /// Adopts the metadata. `open_store` creates the store in a folder. Blocks.
     ///
     /// # Errors
-    /// The disk's error. The adoption can be planned again: it starts anew or continues, depending on how far it was.
+    /// The disk's error. The adoption can be planned again: it starts over or continues, depending on how far it was.
     pub fn carry_out(
         &self,
         open_store: &dyn Fn(&Path) -> io::Result<Arc<dyn MetadataLogStore>>,
@@ -411,7 +411,7 @@ fn read_vote(disk: &dyn Disk, folder: &Path) -> Result<KafkaVote, AdoptionError>
     quorum_state::parse(&vote).ok_or_else(|| AdoptionError::damaged(&path, "the file is malformed"))
 }
 
-/// Some records of a tiered topic are in another system, which this broker does not read.
+/// Refuses metadata with a tiered topic. Some of its records are in another system, which this broker does not read.
 fn check_no_topic_is_tiered(image: &Image) -> Result<(), AdoptionError> {
     let is_tiered =
         |topic: &&Arc<TopicImage>| dohle_metadata::joining::is_tiered(image, &topic.name);

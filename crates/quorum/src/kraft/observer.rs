@@ -23,11 +23,11 @@ use crate::kraft::translation::{Translator, last_offset};
 
 /// How long the leader may hold a Fetch while it has no new records, in milliseconds.
 const WAIT_MS: i32 = 500;
-/// How long it may hold one while batches wait for their commit, if a commit alone does not end the wait.
+/// How long the leader may hold a Fetch while batches wait for their commit, if a commit alone does not end the wait.
 const WAIT_FOR_COMMIT_MS: i32 = 10;
 /// The version of Fetch from which a commit ends the wait (KIP-1166).
 const COMMIT_ENDS_WAIT_FROM: i16 = 18;
-/// Kafka cannot send a larger snapshot.
+/// The maximum size of a snapshot. Kafka cannot send a larger one.
 const SNAPSHOT_BYTES_MAX: i64 = i32::MAX as i64;
 
 /// What a broker knows about the quorum of Apache Kafka that it follows.
@@ -334,12 +334,12 @@ impl KafkaObserver {
         let is_next = |download: &Download| {
             download.id == id && usize::try_from(position) == Ok(download.bytes.len())
         };
-        let download = self.download.take().filter(is_next);
-        let Some(mut download) =
-            download.filter(|_| !piece.is_empty() && size_bytes <= SNAPSHOT_BYTES_MAX)
-        else {
+        let Some(mut download) = self.download.take().filter(is_next) else {
             return Ok(Observation::Failed(KafkaResponseError::WrongSnapshotPart));
         };
+        if piece.is_empty() || size_bytes > SNAPSHOT_BYTES_MAX {
+            return Ok(Observation::Failed(KafkaResponseError::WrongSnapshotPart));
+        }
 
         download.bytes.extend_from_slice(piece);
 
@@ -365,7 +365,8 @@ impl KafkaObserver {
                 }
             })?;
 
-        (self.unpublished, self.epoch_min) = (Unpublished::Everything, self.leader_epoch);
+        self.unpublished = Unpublished::Everything;
+        self.epoch_min = self.leader_epoch;
         Ok(Observation::Followed(None))
     }
 
@@ -425,7 +426,8 @@ impl KafkaObserver {
         Ok(())
     }
 
-    /// A broker must not act on the past of the cluster, so there is no change until the observer has caught up.
+    /// Returns the change to hand out. A broker must not act on the past of the cluster, so there is none until the
+    /// observer has caught up.
     fn take_change(&mut self) -> Result<Option<(Delta, MetadataProvenance)>, ObserverError> {
         let image = self.translator.image();
         let has_caught_up = (1..=self.translator.end_offset()).contains(&self.high_watermark)

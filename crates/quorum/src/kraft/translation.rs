@@ -39,9 +39,9 @@ pub enum TranslationError {
     UnknownRecord {
         /// The record's offset.
         offset: i64,
-        /// Its type.
+        /// The record's type.
         kind: u32,
-        /// Its version.
+        /// The record's version.
         version: i16,
     },
     /// The record contradicts the ones before it.
@@ -74,9 +74,9 @@ pub struct TranslatedBatch {
     pub base_offset: i64,
     /// The last offset, inclusive.
     pub last_offset: i64,
-    /// The epoch of the leader that wrote it.
+    /// The epoch of the leader that wrote the batch.
     pub epoch: i32,
-    /// When it was written, in milliseconds since 1970.
+    /// When the batch was written, in milliseconds since 1970.
     pub timestamp_ms: i64,
     /// What takes effect at the last offset. All records of a metadata transaction (KIP-868) come with the batch that
     /// ends it.

@@ -1,4 +1,4 @@
-//! Replaces the metadata of a stopped node, by that of a rebuilt quorum or by none. Nothing is deleted.
+//! Replaces the metadata of a stopped node, by the metadata of a rebuilt quorum or by none. Nothing is deleted.
 //!
 //! Steps, each of which can be repeated:
 //!
@@ -160,7 +160,7 @@ impl Recovery {
         }
     }
 
-    /// Plans to set the metadata of a node aside, so that it takes that of whichever quorum it finds, and founds none.
+    /// Plans to set the metadata of a node aside, so that the node joins whichever quorum it finds, and founds none.
     ///
     /// # Errors
     /// See [`interrupted_rebuild`](Self::interrupted_rebuild).
@@ -190,7 +190,7 @@ impl Recovery {
     /// Replaces the metadata, and returns the folder in which the former one is kept.
     ///
     /// # Errors
-    /// The disk's error. The recovery can be planned again: it starts anew or continues, depending on how far it was.
+    /// The disk's error. The recovery can be planned again: it starts over or continues, depending on how far it was.
     pub fn carry_out(&self, open_store: Opener<'_>) -> Result<PathBuf, RecoveryError> {
         let node = &self.node;
         let folder = self.node.folder();

@@ -24,11 +24,11 @@ use crate::store::snapshot;
 /// The `metadata.log.dir` of a node that does not run. The caller has locked it. All methods block.
 #[derive(Clone, Debug)]
 pub struct StoppedNode {
-    /// Its disk.
+    /// The node's disk.
     pub disk: Arc<dyn Disk>,
     /// The directory.
     pub directory: PathBuf,
-    /// The cluster id in its `meta.properties`.
+    /// The cluster id in the directory's `meta.properties`.
     pub cluster_id: String,
 }
 
@@ -46,14 +46,14 @@ pub enum MetadataOrigin {
 /// The metadata of a stopped node.
 #[derive(Clone, Debug)]
 pub struct StoredMetadata {
-    /// Where it was found.
+    /// Where the metadata was found.
     pub origin: MetadataOrigin,
     /// The metadata.
     pub image: Arc<Image>,
-    /// The epoch of its last entry. Of two nodes of one founding, that with the later epoch has the later metadata,
-    /// and within an epoch that with the higher offset.
+    /// The epoch of the last entry. Of two nodes of one founding, the one with the later epoch has the later metadata,
+    /// and within an epoch the one with the higher offset.
     pub epoch: i64,
-    /// When its last change was decided, in milliseconds since 1970.
+    /// When the last change was decided, in milliseconds since 1970.
     pub decided_at_ms: i64,
     /// The `node.id` of each voter. A broker knows none.
     pub voters: Vec<i32>,
@@ -91,7 +91,7 @@ impl StoredMetadata {
         rebuild.is_some_and(|rebuild| rebuild.offset == self.image.metadata_offset())
     }
 
-    /// A greater value is later metadata.
+    /// The position of the metadata in its history. A greater value is later metadata.
     #[must_use]
     pub fn position(&self) -> (i64, i64) {
         (self.epoch, self.image.metadata_offset())

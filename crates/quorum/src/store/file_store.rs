@@ -21,7 +21,7 @@ use crate::store::{Change, MetadataLogStore, StoredValue, SyncCallback};
 const FILE: &str = "quorum.log";
 /// Size of the length and CRC before each change.
 const FRAME_HEADER_BYTES: usize = 8;
-/// Files larger than this are rewritten on opening if that reduces them to less than half.
+/// The size above which a file is rewritten on opening, if that reduces it to less than half.
 const COMPACTED_FROM_BYTES: u64 = 4 * 1024 * 1024;
 
 /// A store on the disk of the environment.

@@ -10,7 +10,7 @@ use crate::store::synced_end;
 
 /// The folder of the metadata partition within its log directory.
 pub const METADATA_FOLDER: &str = "__cluster_metadata-0";
-/// The store's folder within that; its files are unknown to Kafka's tools.
+/// The store's folder within the metadata partition's; its files are unknown to Kafka's tools.
 pub(crate) const STORE_FOLDER: &str = "quorum";
 /// Where Apache Kafka keeps its vote.
 pub(crate) const KAFKAS_VOTE: &str = "quorum-state";
@@ -37,14 +37,14 @@ pub(crate) const BEFORE_RECOVERY: &str = "before-recovery-";
 pub(crate) const OWNED: &[u8] =
     b"\"These log directories belong to Dohle. To use them with Apache Kafka again, run: \
       dohle storage release --config FILE\"\n";
-/// All versions of that text start with this.
+/// The beginning of all versions of [`OWNED`].
 const OWNED_PREFIX: &[u8] = b"\"These log directories belong to Dohle";
 
 /// The owner of a metadata folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Owner {
     /// There is no metadata.
-    Nobody,
+    Unowned,
     /// This broker.
     Dohle,
     /// An Apache Kafka.
@@ -99,7 +99,7 @@ pub(crate) fn owner(disk: &dyn Disk, metadata_directory: &Path) -> Result<Owner,
         );
     }
 
-    // Segments also tell where `quorum-state` was lost.
+    // Segments also identify Apache Kafka if `quorum-state` was lost.
     if files
         .iter()
         .any(|file| file.name == KAFKAS_VOTE || file.name.ends_with(".log"))
@@ -113,7 +113,7 @@ pub(crate) fn owner(disk: &dyn Disk, metadata_directory: &Path) -> Result<Owner,
     Ok(if files.iter().any(|file| is_trace(&file.name)) {
         Owner::StoreMissing
     } else {
-        Owner::Nobody
+        Owner::Unowned
     })
 }
 
@@ -126,7 +126,7 @@ pub fn has_metadata_log(disk: &dyn Disk, metadata_directory: &Path) -> Result<bo
     let folder = metadata_directory.join(METADATA_FOLDER);
 
     match owner(disk, metadata_directory)? {
-        Owner::Nobody => Ok(false),
+        Owner::Unowned => Ok(false),
         Owner::Dohle => Ok(true),
         Owner::Kafka => Err(QuorumError::KafkasLog { path: folder }),
         Owner::Adopting => Err(QuorumError::Interrupted {

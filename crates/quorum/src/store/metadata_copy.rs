@@ -119,7 +119,7 @@ impl BrokerFiles {
         Ok((cluster_id == self.cluster_id).then_some((point, records)))
     }
 
-    /// Returns the size of the file in bytes.
+    /// Writes the copy of the metadata, and returns the size of the file in bytes.
     pub(crate) fn write_copy(&self, image: &Image, point: MetadataProvenance) -> io::Result<u64> {
         let path = self.directory.join(COPY_FILE);
 

@@ -32,7 +32,7 @@ pub(crate) struct Prefix {
 pub(crate) struct OwnLog {
     /// The whole log.
     pub(crate) end: Prefix,
-    /// What is known to be committed of it.
+    /// The part of the log that is known to be committed.
     pub(crate) committed: Option<Prefix>,
     /// The last term that the replica knows.
     pub(crate) term: u64,
@@ -90,14 +90,11 @@ impl OwnLog {
             && let Some(end) = meta.last_log_id
         {
             contents = snapshot.read(&end)?;
-
-            (last, committed) = (
-                Some(end),
-                Some(Prefix {
-                    last: end,
-                    contents: contents.clone(),
-                }),
-            );
+            last = Some(end);
+            committed = Some(Prefix {
+                last: end,
+                contents: contents.clone(),
+            });
         }
 
         let damaged = |reason: &str| io::Error::new(io::ErrorKind::InvalidData, reason.to_owned());

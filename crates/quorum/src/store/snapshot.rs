@@ -27,15 +27,15 @@ use crate::kraft::translation::KafkaQuorum;
 use crate::store::snapshot_space::SnapshotSpace;
 
 const SUFFIX: &str = ".checkpoint";
-/// Appended to the name while a snapshot is being written.
+/// The suffix of the name while a snapshot is being written.
 const UNFINISHED: &str = ".part";
-/// Appended to the name of a snapshot that was found damaged. Nothing reads or deletes such a file.
+/// The suffix of the name of a snapshot that was found damaged. Nothing reads or deletes such a file.
 const DAMAGED: &str = ".damaged";
 /// The file for a snapshot that another replica is sending, in the folder of the snapshots.
 pub(crate) const RECEIVED: &str = "received-snapshot";
 /// The tag of the membership in the header record, far above those assigned by Kafka.
 const MEMBERSHIP_TAG: u32 = 10_000;
-/// A batch is finished once it reaches this size.
+/// The size at which a batch is finished.
 const BATCH_BYTES: usize = 256 * 1024;
 /// The maximum size of a valid batch. It leaves ample room: even the largest record fits many times.
 const BATCH_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -375,7 +375,7 @@ struct SnapshotWriter<'a> {
     position: u64,
     next_offset: i64,
     epoch: u64,
-    /// `None` if the file must be written, whatever it takes.
+    /// The room for the file on the disk. `None` if the file must be written, whatever it takes.
     room: Option<SnapshotSpace>,
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use dohle_seams::Disk;
 
-/// More than the log needs while a snapshot is being written.
+/// The most room that is left for the log, which is more than it needs while a snapshot is being written.
 const KEPT_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// The room for one snapshot. Created before its first byte is written.

@@ -65,7 +65,7 @@ impl SnapshotStore {
     pub(crate) async fn verify(&self) -> bool {
         let store = self.clone();
         let work = move || {
-            // A file that a newer one has just deleted must not pass for a lost one.
+            // A file that a newer one has just deleted must not be mistaken for a lost one.
             let _replacing = store.replacing.lock();
 
             if *store.is_damaged.borrow() {

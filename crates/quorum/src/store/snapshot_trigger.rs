@@ -61,7 +61,7 @@ pub(crate) async fn run(raft: Raft, config: Arc<ServerConfig>, mut bytes: watch:
 pub(crate) async fn repair(raft: Raft, snapshots: SnapshotStore) {
     let mut is_damaged = snapshots.is_damaged();
     loop {
-        // Either way, the verification tells what to do.
+        // Either way, the verification decides what to do.
         let _ = timeout(
             VERIFICATION_INTERVAL,
             is_damaged.wait_for(|is_damaged| *is_damaged),

@@ -826,9 +826,9 @@ fn release_refuses_tiered_topics_and_leaves_out_their_deletions() {
 
         let name = "remote.storage.enable".to_owned();
         let value = Some("true".to_owned());
-        let (name, configs) = ("old".to_owned(), vec![CreatableTopicConfig { name, value }]);
+        let configs = vec![CreatableTopicConfig { name, value }];
         let topic = CreatableTopic {
-            name,
+            name: "old".to_owned(),
             num_partitions: 1,
             replication_factor: 1,
             configs,

@@ -167,9 +167,9 @@ proptest! {
 
 #[test]
 fn empty_membership_survives_a_round_trip() {
-    let nobody = StoredMembership::default();
+    let empty = StoredMembership::default();
     assert_eq!(
-        codec::decode_stored_membership(&codec::encode_stored_membership(&nobody)).unwrap(),
-        nobody
+        codec::decode_stored_membership(&codec::encode_stored_membership(&empty)).unwrap(),
+        empty
     );
 }

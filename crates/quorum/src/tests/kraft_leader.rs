@@ -106,7 +106,9 @@ impl KraftLeader {
         assert!(end_offset >= self.committed);
 
         self.batches.retain(|batch| batch.end_offset <= end_offset);
-        (self.id, self.epoch, self.epoch_start) = (id, self.epoch + 1, self.end_offset());
+        self.epoch_start = self.end_offset();
+        self.id = id;
+        self.epoch += 1;
 
         let change = encode(
             &LeaderChangeMessage {

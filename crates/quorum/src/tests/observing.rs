@@ -331,9 +331,9 @@ impl Link {
             .as_ref()
             .filter(|deposed| deposed.id == i32::from(voter));
         let mut log = deposed.unwrap_or(&controllers.log).clone();
-        if let Some(epoch) = controllers
-            .inflated_epoch
-            .filter(|_| voter == 2 && controllers.log.id != 2)
+        if voter == 2
+            && controllers.log.id != 2
+            && let Some(epoch) = controllers.inflated_epoch
         {
             log.id = -1;
             log.epoch = epoch;
@@ -562,7 +562,8 @@ fn only_the_current_feature_levels_can_stop_a_broker() {
             controllers.append(&[level("future.version", value)], Meaning::default());
             controllers.commit_all();
         };
-        [1, 0].into_iter().for_each(set);
+        set(1);
+        set(0);
 
         let follower = link.follower();
         link.caught_up(&follower).await;

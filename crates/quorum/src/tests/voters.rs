@@ -20,7 +20,7 @@ use super::{Machine, contents, create_topic, join, simulate};
 use crate::{Endpoint, Endpoints, NewCluster, Quorum, QuorumError};
 
 const VOTERS: [u16; 3] = [1, 2, 3];
-/// More than the replicas keep behind a snapshot in tests.
+/// More entries than the replicas keep before a snapshot in tests.
 pub(super) const MANY: usize = 60;
 
 pub(super) fn machines(seed: u64) -> Vec<Machine> {

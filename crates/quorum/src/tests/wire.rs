@@ -193,13 +193,11 @@ impl ReplicaLink for Line {
             "Apache Kafka would count it as a vote"
         );
 
-        let leader = self
-            .wire
-            .kafka_leaders
-            .lock()
-            .get(&of.port)
-            .copied()
-            .filter(|_| !self.wire.is_cut(self.from, of.port));
+        let leader = if self.wire.is_cut(self.from, of.port) {
+            None
+        } else {
+            self.wire.kafka_leaders.lock().get(&of.port).copied()
+        };
 
         let response = leader.map(
             |KafkaLeader {
@@ -255,8 +253,8 @@ impl ControllerLink for Line {
         let version = call.versions.max;
         let body = call.body(call.versions.max);
         let sent = async move {
-            let nobody = || QuorumError::Unreachable("no controller is active".to_owned());
-            let (port, service) = self.wire.active().ok_or_else(nobody)?;
+            let no_controller = || QuorumError::Unreachable("no controller is active".to_owned());
+            let (port, service) = self.wire.active().ok_or_else(no_controller)?;
             self.wire.pass(self.from, port, deadline).await;
 
             let mut reader = Reader::new(&body);
@@ -268,7 +266,7 @@ impl ControllerLink for Line {
                         .lock()
                         .get(&port)
                         .cloned()
-                        .ok_or_else(nobody)?;
+                        .ok_or_else(no_controller)?;
 
                     encode(
                         &feed

@@ -19,7 +19,7 @@ pub(super) enum CommonName {
     Ignored,
     /// Addresses, and names that DNS permits, as in Java.
     Strict,
-    /// Also those with asterisks or underscores, which a client would accept as the name of this server.
+    /// Also names with asterisks or underscores, which a client would accept as the name of this server.
     OfServer,
 }
 
@@ -63,10 +63,11 @@ pub(super) fn check(
         names.extend(emails.iter().map(|email| GeneralName::RFC822Name(email)));
     }
 
-    let common_name = subject
-        .iter_common_name()
-        .last()
-        .filter(|_| rule != CommonName::Ignored);
+    let common_name = if rule == CommonName::Ignored {
+        None
+    } else {
+        subject.iter_common_name().last()
+    };
     let common_name = common_name
         .and_then(distinguished_name::decoded)
         .unwrap_or_default();
@@ -183,7 +184,7 @@ fn is_of_same_kind(first: &GeneralName<'_>, second: &GeneralName<'_>) -> bool {
 }
 
 /// Whether a subtree contains a name of its kind. `None` if that is true of only a part of what the name stands for, or
-/// cannot be told: such a name is neither permitted nor clear of an exclusion.
+/// cannot be determined: such a name is neither permitted nor clear of an exclusion.
 fn contains(base: &GeneralName<'_>, name: &GeneralName<'_>) -> Option<bool> {
     match (base, name) {
         (GeneralName::DirectoryName(base), GeneralName::DirectoryName(name)) => {

@@ -1,7 +1,7 @@
 //! Certificate policies (RFC 5280, sections 6.1.3 to 6.1.5).
 //!
 //! Kafka asks for no particular policy. So it only matters whether some policy is valid along the whole path, and only
-//! if a CA requires one. The last level of the RFC's tree is enough to tell, and it cannot grow exponentially as the
+//! if a CA requires one. The last level of the RFC's tree is enough for that, and it cannot grow exponentially as the
 //! tree can.
 
 use std::collections::BTreeSet;
@@ -51,9 +51,11 @@ impl<'a> Policies<'a> {
                 .map(|extension| extension.parsed_extension())
         };
 
-        for extension in extensions().filter(|_| !is_end_entity) {
-            if let ParsedExtension::PolicyMappings(mappings) = extension {
-                self.map(&mappings.mappings)?;
+        if !is_end_entity {
+            for extension in extensions() {
+                if let ParsedExtension::PolicyMappings(mappings) = extension {
+                    self.map(&mappings.mappings)?;
+                }
             }
         }
 
@@ -100,12 +102,12 @@ impl<'a> Policies<'a> {
         certificate: &'a X509Certificate<'_>,
         accepts_any: bool,
     ) -> Result<(), Violation> {
+        if self.expected.is_empty() {
+            return Ok(());
+        }
+
         let mut valid = BTreeSet::new();
-        for extension in certificate
-            .extensions()
-            .iter()
-            .filter(|_| !self.expected.is_empty())
-        {
+        for extension in certificate.extensions() {
             let ParsedExtension::CertificatePolicies(policies) = extension.parsed_extension()
             else {
                 continue;
@@ -114,7 +116,9 @@ impl<'a> Policies<'a> {
             for policy in policies {
                 let id = policy.policy_id.as_bytes();
                 if id == ANY_POLICY {
-                    valid.extend(self.expected.iter().copied().filter(|_| accepts_any));
+                    if accepts_any {
+                        valid.extend(self.expected.iter().copied());
+                    }
                 } else if extension.critical && policy.policy_qualifiers.is_some() {
                     // Java refuses them, too: they are notices that somebody would have to read.
                     return Err(Violation::CriticalPolicyQualifiers);

@@ -123,10 +123,8 @@ fn cases(folder: &Path) -> Vec<Case> {
             let mut candidates: Vec<_> = oddities.iter().filter(|it| it.topic == *topic).collect();
 
             // A constraint has no effect on the names of other kinds, so most names are of its own.
-            if let Some(kind) = chosen
-                .first()
-                .and_then(|(first, _)| first.name_kind)
-                .filter(|_| random.below(4) > 0)
+            if let Some(kind) = chosen.first().and_then(|(first, _)| first.name_kind)
+                && random.below(4) > 0
             {
                 candidates.retain(|it| it.name_kind.is_none_or(|own| own == kind));
             }
@@ -323,7 +321,8 @@ fn verdicts_differ_from_those_of_openssl_and_java_only_as_listed() {
     }
 
     let folder = tempfile::tempdir().unwrap();
-    let (folder, cases) = (folder.path(), cases(folder.path()));
+    let folder = folder.path();
+    let cases = cases(folder);
 
     // A failure of one comparison must not hide the differences that the other finds.
     std::thread::scope(|scope| {

@@ -269,7 +269,7 @@ impl dohle_network::ByteStream for Damaging {
     ) -> std::task::Poll<io::Result<usize>> {
         let mut bytes: Vec<u8> = parts.iter().flat_map(|part| part.iter().copied()).collect();
         if bytes.len() > 1000 {
-            // The first byte behind the record's header.
+            // The first byte after the record's header.
             bytes[5] ^= 1;
         }
 

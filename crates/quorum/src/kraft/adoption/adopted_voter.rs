@@ -17,7 +17,7 @@ const FILE: &str = "adopted-voter";
 pub(crate) struct AdoptedVoter {
     /// The last record of Apache Kafka's log.
     pub(crate) last: LogId,
-    /// When it was written, in milliseconds since 1970.
+    /// When that last record was written, in milliseconds since 1970.
     pub(crate) last_written_at_ms: i64,
     /// The end offset of Apache Kafka's checkpoint, or 0.
     pub(crate) checkpoint_end: u64,
@@ -32,7 +32,7 @@ pub(crate) struct AdoptedVoter {
 }
 
 impl AdoptedVoter {
-    /// Reads the file in `folder`. `None` if the folder is not that of an adopted voter. Blocks.
+    /// Reads the file in `folder`. `None` if the folder does not belong to an adopted voter. Blocks.
     pub(crate) fn read(disk: &dyn Disk, folder: &Path) -> io::Result<Option<Self>> {
         let path = folder.join(FILE);
         let bytes = match disk.read_to_end(&path) {

@@ -20,10 +20,10 @@ pub enum AdoptionError {
         "{0} holds no metadata of an Apache Kafka. Folders that are only formatted need no adoption"
     )]
     NotKafkas(PathBuf),
-    /// It has been adopted already, or has never belonged to an Apache Kafka.
+    /// The metadata has been adopted already, or has never belonged to an Apache Kafka.
     #[error("{0} belongs to Dohle already: start the node with `dohle server --config FILE`")]
     Dohles(PathBuf),
-    /// It is on its way back to an Apache Kafka.
+    /// The metadata is on its way back to an Apache Kafka.
     #[error(
         "{0}: `dohle storage release` was interrupted. Run it again first: it continues where it stopped"
     )]
@@ -64,8 +64,8 @@ pub enum AdoptionError {
     },
     /// The controller is an observer.
     #[error(
-        "controller {0} is not a voter, as far as its log tells. Start it with Apache Kafka and make it one, or leave it stopped \
-         until the voters run Dohle, and then format it anew"
+        "controller {0} is not a voter, as far as its log shows. Start it with Apache Kafka and make it one, or leave it stopped \
+         until the voters run Dohle, and then format it again"
     )]
     NotVoter(i32),
     /// A feature has a level that this release does not support.
@@ -121,7 +121,7 @@ pub enum AdoptionError {
     UnknownRecord {
         /// The offset of the record.
         offset: i64,
-        /// Its type.
+        /// The type of the record.
         kind: u32,
         /// The version of the type.
         version: i16,
@@ -131,7 +131,7 @@ pub enum AdoptionError {
     Record {
         /// The offset of the record.
         offset: i64,
-        /// Why.
+        /// Why the record cannot be applied.
         #[source]
         source: ReplayError,
     },
@@ -165,7 +165,7 @@ impl AdoptionError {
 /// Why metadata cannot be given back to an Apache Kafka. Unless the disk failed, nothing has been changed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReleaseError {
-    /// It has been given back already, or never been adopted.
+    /// The metadata has been given back already, or has never been adopted.
     #[error("{0} holds the metadata of an Apache Kafka already")]
     Kafkas(PathBuf),
     /// The node has never run.
@@ -216,7 +216,7 @@ pub enum ReleaseError {
          each, start its two processes with Dohle, and release the controllers once all are running"
     )]
     CombinedNodes(Vec<i32>),
-    /// These voters would be left behind.
+    /// These voters could not return to Apache Kafka together with this one.
     #[error(
         "the voters {0:?} cannot return to Apache Kafka, because they were finalized or added after the conversion. Start this \
          controller with Dohle again, and remove them from the quorum first"
@@ -240,7 +240,7 @@ pub enum ReleaseError {
     Uncommitted {
         /// The index of the first such entry.
         from: u64,
-        /// The index of the last one.
+        /// The index of the last such entry.
         to: u64,
     },
     /// The log ends between the two steps of a change of the voters.
@@ -260,7 +260,7 @@ pub enum ReleaseError {
     RaisedLevel {
         /// The name of the feature.
         feature: String,
-        /// Its level.
+        /// The level of the feature.
         level: i16,
         /// The highest level of Apache Kafka.
         highest: i16,

@@ -51,7 +51,7 @@ impl Finalization {
                 }
                 .into());
             }
-            Owner::Kafka | Owner::Nobody | Owner::StoreMissing => None,
+            Owner::Kafka | Owner::Unowned | Owner::StoreMissing => None,
         };
 
         let Some(adopted) = adopted else {

@@ -22,7 +22,7 @@ pub(crate) struct KafkaMetadata {
     pub(crate) image: Arc<Image>,
     /// The position of the last record.
     pub(crate) last: LogId,
-    /// When it was written, in milliseconds since 1970.
+    /// When the last record was written, in milliseconds since 1970.
     pub(crate) last_written_at_ms: i64,
     /// Features that the image has at a lower level or not at all, with their levels in Apache Kafka.
     pub(crate) lowered: BTreeMap<String, i16>,
@@ -42,7 +42,7 @@ pub(crate) struct KafkaLog {
 }
 
 impl KafkaMetadata {
-    /// `None` before the first record.
+    /// The metadata that a translator has reached. `None` before the first record.
     fn of(translator: &Translator) -> Option<Self> {
         Some(Self {
             image: Arc::clone(translator.image()),

@@ -51,12 +51,12 @@ use crate::store::snapshot;
 /// The Apache Kafka that continues with the metadata.
 #[derive(Clone, Debug, Default)]
 pub struct ReleaseTarget {
-    /// Whether it is 4.4 or later. With `None`, it is if `metadata.version` needs that, or if the folders were adopted
-    /// from such a one.
+    /// Whether Apache Kafka is 4.4 or later. With `None`, it is if `metadata.version` needs that, or if the folders
+    /// were adopted from such a release.
     pub is_at_least_4_4: Option<bool>,
-    /// Whether its settings lack `controller.quorum.voters`, so that the metadata must name the voter.
+    /// Whether Apache Kafka's settings lack `controller.quorum.voters`, so that the metadata must name the voter.
     pub has_dynamic_quorum: bool,
-    /// Its controller listeners.
+    /// Apache Kafka's controller listeners.
     pub endpoints: Endpoints,
 }
 
@@ -65,13 +65,13 @@ pub struct ReleaseTarget {
 pub struct Release {
     disk: Arc<dyn Disk>,
     folder: PathBuf,
-    /// `None` if an earlier attempt has already decided, and only has to be completed.
+    /// What is to be released. `None` if an earlier attempt has already decided, and only has to be completed.
     found: Option<ReleaseSource>,
 }
 
 #[derive(Debug)]
 pub(super) struct ReleaseSource {
-    /// `None` if Apache Kafka gets its former files.
+    /// The checkpoint to write. `None` if Apache Kafka gets its former files.
     pub(super) checkpoint: Option<Checkpoint>,
     /// The content of `quorum-state`.
     pub(super) vote: Vec<u8>,
@@ -90,14 +90,14 @@ pub(super) struct Checkpoint {
 /// obsolete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReleasedLog {
-    /// The files that it had before the adoption.
+    /// The files that Apache Kafka had before the adoption.
     Restored {
-        /// The number of entries that it does not get.
+        /// The number of entries that Apache Kafka does not get.
         dropped: u64,
     },
     /// A checkpoint with the committed metadata.
     Checkpoint {
-        /// The number of entries that it does not get.
+        /// The number of entries that Apache Kafka does not get.
         dropped: u64,
     },
 }
@@ -190,7 +190,7 @@ impl Release {
                 }
                 .into());
             }
-            Owner::Nobody => return Err(ReleaseError::Empty(folder)),
+            Owner::Unowned => return Err(ReleaseError::Empty(folder)),
         };
 
         Ok(Self {
@@ -209,7 +209,7 @@ impl Release {
     /// Gives the metadata back. Blocks.
     ///
     /// # Errors
-    /// The disk's error. The release can be planned again: it starts anew or continues, depending on how far it was.
+    /// The disk's error. The release can be planned again: it starts over or continues, depending on how far it was.
     pub fn carry_out(&self) -> Result<(), ReleaseError> {
         let steps = || {
             if let Some(found) = &self.found {
@@ -264,7 +264,7 @@ impl Release {
 
         disk.replace_file(&release.join(KAFKAS_VOTE), &found.vote)?;
 
-        // Without this mark, which earlier releases wrote only at an adoption, nothing would tell that the next step
+        // Without this mark, which earlier releases wrote only at an adoption, nothing would show that the next step
         // was interrupted.
         disk.replace_file(&self.folder.join(KAFKAS_VOTE), OWNED)?;
         disk.sync_directory(&self.folder)
@@ -427,7 +427,7 @@ fn find(
     })
 }
 
-/// Whether Kafka 4.4 or later has written this metadata last, as its registration or its features tell.
+/// Whether Kafka 4.4 or later has written this metadata last, as its registration or its features show.
 fn was_written_by_4_4(image: &Image) -> bool {
     let mut supported = image
         .brokers()

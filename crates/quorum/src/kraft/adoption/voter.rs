@@ -77,7 +77,7 @@ pub(super) fn find(
     })
 }
 
-/// Both sides must count the same voters, or each could have a majority.
+/// Checks that both sides count the same voters. Otherwise each could have a majority.
 fn check_voters(
     end: &KafkaMetadata,
     last_used: &[i32],
@@ -157,8 +157,8 @@ fn highest_levels(end: &KafkaMetadata, id: i32) -> BTreeMap<String, i16> {
         .collect()
 }
 
-/// The result has no times. Voters with different checkpoints would not agree on them, and nodes take different times
-/// at one offset for different histories.
+/// Converts the log. The result has no times. Voters with different checkpoints would not agree on them, and nodes
+/// conclude from different times at one offset that their histories differ.
 fn convert(
     KafkaLog {
         checkpoint,
@@ -269,7 +269,7 @@ fn logged_membership(record: &VotersRecord) -> io::Result<Membership> {
     membership(voters.map(member).collect())
 }
 
-/// `None` if the configuration lists no voters.
+/// The membership that the configuration lists. `None` if it lists no voters.
 fn configured_membership(config: &ServerConfig) -> io::Result<Option<Membership>> {
     let voters = StaticVoters::new(config);
     let members = voters

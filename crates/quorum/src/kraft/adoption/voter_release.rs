@@ -1,7 +1,7 @@
 //! Decides what one voter gives back to Apache Kafka, while the other voters may be running.
 //!
 //! The entries of this broker have no offsets for their records, so Apache Kafka can get them only as a checkpoint. It
-//! takes a checkpoint for committed, and never truncates it. A voter must not drop entries either, because a leader may
+//! treats a checkpoint as committed, and never truncates it. A voter must not drop entries either, because a leader may
 //! have counted them.
 
 use std::collections::BTreeSet;
@@ -126,7 +126,7 @@ fn check_no_node_is_combined(contents: &snapshot::SnapshotContents) -> Result<()
     }
 }
 
-/// Such a broker would keep running when Apache Kafka takes over.
+/// Refuses metadata in which a broker has a bucket. Such a broker would keep running when Apache Kafka takes over.
 fn check_no_broker_has_a_bucket(image: &Image) -> Result<(), ReleaseError> {
     let marked = image
         .brokers()
@@ -139,7 +139,8 @@ fn check_no_broker_has_a_bucket(image: &Image) -> Result<(), ReleaseError> {
     }
 }
 
-/// A voter without a way back could neither follow Apache Kafka's leader nor be released.
+/// Checks that the other voters can return, too. One without a way back could neither follow Apache Kafka's leader nor
+/// be released.
 fn check_others_can_follow(
     contents: &snapshot::SnapshotContents,
     own_id: i32,
@@ -169,7 +170,8 @@ fn check_others_can_follow(
     }
 }
 
-/// Apache Kafka takes fixed voters from the configuration alone, whereas this broker has them in its log.
+/// Checks that the configuration lists the voters of the log. Apache Kafka takes fixed voters from the configuration
+/// alone, whereas this broker has them in its log.
 fn check_fixed_voters(config: &ServerConfig, voters: &[i32]) -> Result<(), ReleaseError> {
     let configured: BTreeSet<i32> = config.static_voters.iter().map(|(id, ..)| *id).collect();
     let voters: BTreeSet<i32> = voters.iter().copied().collect();
@@ -279,7 +281,7 @@ fn checkpoint(
         check_fixed_voters(config, &voters)?;
     }
 
-    // Its vote in `term` may be spent, and Apache Kafka must not take any voter for the leader of that epoch.
+    // Its vote in `term` may be spent, and Apache Kafka must not regard any voter as the leader of that epoch.
     let vote = quorum_state::without_vote(&voters, term + 1, quorum.kraft_version).into_bytes();
     let summary = summary(image, last, term + 1, ReleasedLog::Checkpoint { dropped });
     let last_decided_at_ms = contents.last_decided_at_ms.max(adopted.last_written_at_ms);
@@ -297,7 +299,8 @@ fn checkpoint(
     })
 }
 
-/// In the middle of a change, these are the voters before it. Apache Kafka's leader has a later checkpoint then.
+/// Kafka's record for the voters. In the middle of a change, these are the voters before it. Apache Kafka's leader has
+/// a later checkpoint then.
 fn voters_record(membership: &StoredMembership) -> VotersRecord {
     let keys = membership
         .membership()

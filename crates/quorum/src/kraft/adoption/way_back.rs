@@ -28,7 +28,7 @@ use crate::consensus::types::Raft;
 
 /// How long a planned stop waits for the end of the log to be committed.
 const SETTLING_MAX: Duration = Duration::from_secs(2);
-/// How often a planned stop looks at the log meanwhile.
+/// How often a planned stop checks the log meanwhile.
 const SETTLING_CHECK: Duration = Duration::from_millis(5);
 /// How often a voter without a leader looks for one of Apache Kafka.
 const KAFKA_CHECK: Duration = Duration::from_millis(500);
@@ -175,7 +175,10 @@ impl KafkaWatch {
                 .collect();
 
             let found = join_all(asked).await.into_iter().flatten().max();
-            let Some((epoch, leader)) = found.filter(|_| found > reported) else {
+            if found <= reported {
+                continue;
+            }
+            let Some((epoch, leader)) = found else {
                 continue;
             };
 
@@ -240,10 +243,11 @@ impl KafkaWatch {
         let (answer, _) = self.fetch(&leader, leader_epoch).await?;
         let has_committed =
             answer.error_code == ErrorCode::None.code() && answer.high_watermark > 0;
-        Some((
-            u64::try_from(leader_epoch).ok().filter(|_| has_committed)?,
-            leader_id,
-        ))
+        if !has_committed {
+            return None;
+        }
+
+        Some((u64::try_from(leader_epoch).ok()?, leader_id))
     }
 
     async fn fetch(

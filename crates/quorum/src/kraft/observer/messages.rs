@@ -28,7 +28,7 @@ pub(crate) type Address = (String, u16);
 pub(crate) struct Position {
     /// The offset of the next record.
     pub(crate) offset: i64,
-    /// The epoch of the last one.
+    /// The epoch of the last record.
     pub(crate) epoch: i32,
 }
 
@@ -141,9 +141,9 @@ pub(super) enum Contents {
 #[derive(Debug)]
 pub(crate) struct Reply {
     pub(crate) error: ErrorCode,
-    /// -1 if the leader has not committed in its epoch yet, and in a response to FetchSnapshot.
+    /// The high watermark; -1 if the leader has not committed in its epoch yet, and in a response to FetchSnapshot.
     pub(crate) high_watermark: i64,
-    /// -1 if the controller knows no leader.
+    /// The leader's `node.id`; -1 if the controller knows no leader.
     pub(super) leader_id: i32,
     pub(super) leader_epoch: i32,
     pub(super) leader: Option<Address>,

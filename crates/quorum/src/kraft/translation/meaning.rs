@@ -104,7 +104,7 @@ impl<'a> Translation<'a> {
                 }
                 self.emit(acl.into())
             }
-            // Kafka passes over the removal of what is gone.
+            // Kafka ignores the removal of what is gone.
             MetadataRecord::RemoveAccessControlEntry(acl) if !image.acls().has_id(acl.id) => Ok(()),
             MetadataRecord::RemoveUserScramCredential(user)
                 if image
@@ -135,7 +135,7 @@ impl<'a> Translation<'a> {
         Ok(())
     }
 
-    /// The log has every level that the cluster has ever had, so none of them is an error.
+    /// Sets the level of a feature. The log has every level that the cluster has ever had, so none of them is an error.
     fn set_feature_level(&mut self, record: FeatureLevelRecord) -> Result<(), ReplayError> {
         let FeatureLevelRecord {
             name,
@@ -188,8 +188,8 @@ impl<'a> Translation<'a> {
         self.emit(config.into())
     }
 
-    /// Kafka replaces a partition that exists. No other record sets its epochs, so the topic is written anew, under the
-    /// same id.
+    /// Kafka replaces a partition that exists. No other record sets its epochs, so the topic is written again, under
+    /// the same id.
     fn set_partition(&mut self, partition: PartitionRecord) -> Result<(), ReplayError> {
         let image = self.replay.image();
         let topic_id = partition.topic_id;

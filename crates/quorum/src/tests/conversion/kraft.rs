@@ -33,7 +33,7 @@ use crate::tests::chaos::founder;
 use crate::tests::wire::{KafkaLeader, Wire, encode};
 use crate::{Endpoint, Endpoints};
 
-/// After so many steps without a leader, a voter may stand for election.
+/// The number of steps without a leader after which a voter may stand for election.
 const PATIENCE: u32 = 6;
 
 /// One batch of a log.
@@ -354,7 +354,7 @@ pub(super) struct Kraft {
 }
 
 impl Kraft {
-    /// Voters of Kafka 4.3 that have the first epoch behind them.
+    /// Voters of Kafka 4.3 that have completed the first epoch.
     pub(super) fn found(
         size: u16,
         is_dynamic: bool,

@@ -21,7 +21,7 @@ use crate::tests::{CLUSTER_ID, simulate};
 use crate::{MetadataFollower, ReleasedLog};
 
 const FAULTS: u64 = 40;
-/// The direction in which most conversions go changes after so many faults.
+/// The number of faults after which the direction of most conversions changes.
 const FAULTS_PER_DIRECTION: u64 = 10;
 /// The number of seeds in normal test runs.
 const QUICK_SEEDS: u64 = 4;
@@ -172,12 +172,10 @@ impl Cluster {
     /// Undoes some of the faults, or all.
     async fn heal(&mut self, all: bool) {
         for node in self.nodes() {
-            for other in self
-                .nodes()
-                .into_iter()
-                .filter(|_| all || self.below(3) == 0)
-            {
-                self.wire.mend(node, other);
+            for other in self.nodes() {
+                if all || self.below(3) == 0 {
+                    self.wire.mend(node, other);
+                }
             }
 
             if all || self.below(4) > 0 {

@@ -201,7 +201,8 @@ impl List {
             ("life begins in month 13", "201301000000Z", "400101000000Z"),
         ] {
             self.add(name, ANYWHERE, move |it| {
-                (it.not_before, it.not_after) = (not_before, not_after)
+                it.not_before = not_before;
+                it.not_after = not_after;
             });
         }
     }
