@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The pause between two warnings about refusals.
-const WARNING_PAUSE: Duration = Duration::from_secs(60);
+/// The shortest time between two warnings about refusals.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// A shard is measured again once the estimates of its growth exceed this fraction of its size. That bounds their
 /// error, and the cost of measuring for each byte of growth.
 const UNMEASURED_DIVISOR: usize = 16;
@@ -81,9 +81,12 @@ impl Allowance {
     }
 
     fn take_if_fits(&mut self, growth: Growth, bytes: usize) -> bool {
-        let Some(budget) = self.budget_bytes.filter(|_| bytes > 0) else {
+        let Some(budget) = self.budget_bytes else {
             return true;
         };
+        if bytes == 0 {
+            return true;
+        }
 
         let ceiling = match growth {
             Growth::New => budget,
@@ -152,7 +155,7 @@ impl CoordinatorBudget {
             .warned_at
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        if warned_at.is_some_and(|at| now < at + WARNING_PAUSE) {
+        if warned_at.is_some_and(|at| now < at + WARNING_INTERVAL) {
             return;
         }
 

@@ -48,7 +48,7 @@ pub struct Effects<C: Coordinator> {
 pub struct TransactionalProducer {
     /// The producer's id.
     pub producer_id: i64,
-    /// Its epoch.
+    /// The producer's epoch.
     pub producer_epoch: i16,
     /// The condition for the first batch of the transaction.
     pub check: TransactionCheck,
@@ -91,7 +91,7 @@ impl<C: Coordinator> Effects<C> {
     }
 
     /// Has all replicas flush the decision's records, whatever the topic's settings. It is for rare records that a
-    /// power cut must not take. Only this decision's replies and completions wait for the disks.
+    /// power cut must not lose. Only this decision's replies and completions wait for the disks.
     pub fn flush(&mut self) {
         self.needs_flush = true;
         self.await_flush();

@@ -29,7 +29,7 @@ struct End {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EncodedRecord<'a> {
     pub(crate) key: &'a [u8],
-    /// `None` for a tombstone.
+    /// The value, or `None` for a tombstone.
     pub(crate) value: Option<&'a [u8]>,
 }
 

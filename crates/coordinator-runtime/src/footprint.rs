@@ -1,4 +1,4 @@
-//! Estimates of the heap memory behind common types, for
+//! Estimates of the heap memory of common types, for
 //! [`Coordinator::memory_bytes`](crate::Coordinator::memory_bytes).
 
 /// The number of entries for which every node of a `BTreeMap` has room.
@@ -14,13 +14,13 @@ pub const fn block_bytes(size_bytes: usize) -> usize {
     (size_bytes + size_bytes / 8).next_multiple_of(16)
 }
 
-/// The bytes behind an `Arc<T>`, without what `T` points to.
+/// The heap bytes of an `Arc<T>`, without what `T` points to.
 #[must_use]
 pub const fn shared_bytes<T>() -> usize {
     block_bytes(HEADER_BYTES + size_of::<T>())
 }
 
-/// The bytes behind a `String` or an `Arc<str>`.
+/// The heap bytes of a `String` or an `Arc<str>`.
 #[must_use]
 pub const fn text_bytes(text: &str) -> usize {
     if text.is_empty() {
@@ -30,7 +30,7 @@ pub const fn text_bytes(text: &str) -> usize {
     }
 }
 
-/// The bytes behind a list of strings.
+/// The heap bytes of a list of strings.
 #[must_use]
 pub fn texts_bytes(texts: &[String]) -> usize {
     block_bytes(size_of_val(texts)) + texts.iter().map(|text| text_bytes(text)).sum::<usize>()

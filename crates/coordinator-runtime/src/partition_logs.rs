@@ -96,7 +96,7 @@ pub trait PartitionLogs: Send + Sync + 'static {
     /// for which [`Self::flush_next_append`] was called.
     ///
     /// # Errors
-    /// Those of [`Self::committed`].
+    /// The same as for [`Self::committed`].
     fn flushed(
         &self,
         led: LedPartition,
@@ -126,7 +126,7 @@ pub trait PartitionLogs: Send + Sync + 'static {
     fn delete_records(&self, _led: LedPartition, _offset: i64) {}
 
     /// The time by which state in the partition may expire while the wall clock shows `now_ms`, both in milliseconds
-    /// since 1970. It is earlier if a clock may be wrong, and `None` if nothing tells the right time.
+    /// since 1970. It is earlier if a clock may be wrong, and `None` if the right time is unknown.
     fn expiry_time_ms(&self, _partition: i32, now_ms: i64) -> Option<i64> {
         Some(now_ms)
     }

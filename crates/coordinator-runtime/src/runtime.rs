@@ -302,7 +302,10 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
             Err(TrySendError::Full(event)) => {
                 let mailbox = shard.mailbox.clone();
                 // If the shard ends first, the event is dropped with its responder, which fails the reply.
-                Ok(reply.after(async move { drop(mailbox.send(event).await) }))
+                let sending = async move {
+                    let _ = mailbox.send(event).await;
+                };
+                Ok(reply.after(sending))
             }
         }
     }

@@ -28,11 +28,11 @@ use crate::{
 /// The base sequence of every batch in a transaction, as in Kafka, whose cleaner fails at a negative one.
 const BASE_SEQUENCE: i32 = 0;
 
-/// The pause before a log that could not be read is loaded again. It doubles with each attempt up to the maximum.
-const RELOAD_PAUSE_MIN: Duration = Duration::from_secs(1);
-const RELOAD_PAUSE_MAX: Duration = Duration::from_secs(60);
-/// The pause before a timer that deletes by time looks at the clock again, which may be wrong.
-const WRONG_CLOCK_PAUSE: Duration = Duration::from_secs(60);
+/// The delay before a log that could not be read is loaded again. It doubles with each attempt up to the maximum.
+const RELOAD_DELAY_MIN: Duration = Duration::from_secs(1);
+const RELOAD_DELAY_MAX: Duration = Duration::from_secs(60);
+/// The delay before a timer that deletes by time looks at the clock again, which may be wrong.
+const WRONG_CLOCK_DELAY: Duration = Duration::from_secs(60);
 
 /// Creates the empty state of a partition.
 pub(crate) type NewCoordinator<C> = Arc<dyn Fn(LedPartition) -> C + Send + Sync>;
@@ -48,7 +48,7 @@ pub struct EndedTransaction {
 
 /// A message in the mailbox of a shard.
 pub(crate) enum ShardEvent<C: Coordinator> {
-    /// With the time at which it was sent.
+    /// A request, with the time at which it was sent.
     Request(C::Request, Instant),
     EndTransaction(EndedTransaction, Responder<()>),
 }
@@ -153,7 +153,8 @@ struct Shard<C: Coordinator> {
     is_outdated: bool,
     timers: Timers<C::Timer>,
     committing: VecDeque<UncommittedTurn<C>>,
-    /// Apart from the others, so that a slow disk holds up only the decisions that need it.
+    /// The turns that wait for a flush. They are apart from the others, so that a slow disk holds up only the decisions
+    /// that need it.
     flushing: VecDeque<UncommittedTurn<C>>,
     completed: VecDeque<(C::Completion, Result<(), CoordinatorError>)>,
     turn: Turn<C>,
@@ -162,14 +163,14 @@ struct Shard<C: Coordinator> {
     deferred: Vec<DeferredEvent<C>>,
     /// The encoded records of the current decision. Empty between decisions, and kept to reuse its buffers.
     encoded: EncodedRecords,
-    /// `None` if the node's memory has no limit.
+    /// The shard's part in the budget, or `None` if the node's memory has no limit.
     meter: Option<Meter>,
 }
 
 enum Wakeup {
     Stop,
     Committed(Result<(), LogAccessError>),
-    /// With the offset that was waited for.
+    /// A flush has ended. The result has the offset that was waited for.
     Flushed(Result<i64, LogAccessError>),
     Time,
     Events(usize),
@@ -201,7 +202,7 @@ pub(crate) async fn run<C: Coordinator>(
     let options = Arc::new(options);
     let topic = &options.topic;
     let led = options.led;
-    let mut backoff = Backoff::new(RELOAD_PAUSE_MIN, RELOAD_PAUSE_MAX);
+    let mut backoff = Backoff::new(RELOAD_DELAY_MIN, RELOAD_DELAY_MAX);
     loop {
         let loaded = tokio::select! {
             biased;
@@ -450,7 +451,7 @@ impl<C: Coordinator> Shard<C> {
                 Some(wall_ms) => self.decide_at(Input::Timer(timer), wall_ms).await,
                 None => self
                     .timers
-                    .change(TimerChange::Set(timer, Instant::now() + WRONG_CLOCK_PAUSE)),
+                    .change(TimerChange::Set(timer, Instant::now() + WRONG_CLOCK_DELAY)),
             }
         }
     }
@@ -607,11 +608,10 @@ impl<C: Coordinator> Shard<C> {
         let may_be_split = std::mem::take(&mut self.effects.may_be_split);
         let needs_flush = std::mem::take(&mut self.effects.needs_flush);
         let awaits_flush = std::mem::take(&mut self.effects.awaits_flush);
-        let transaction = self
-            .effects
-            .transaction
-            .take()
-            .filter(|_| !records.is_empty());
+        let mut transaction = self.effects.transaction.take();
+        if records.is_empty() {
+            transaction = None;
+        }
 
         // A batch has only one producer.
         let has_own_batch =

@@ -104,7 +104,9 @@ impl Coordinator for Counter {
             }
             Input::Request((Request::Grow(bytes), responder)) => {
                 let fits = effects.memory.try_take(Growth::New, 2 * usize::from(bytes));
-                effects.records.extend(fits.then_some(i64::from(bytes)));
+                if fits {
+                    effects.records.push(i64::from(bytes));
+                }
                 effects.reply(responder, Reply::Total(if fits { bytes.into() } else { 0 }));
             }
             Input::Request((Request::AddInTransaction(amount), responder)) => {

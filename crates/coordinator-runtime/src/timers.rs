@@ -68,7 +68,7 @@ impl<T: Clone + Ord> Timers<T> {
         Some(key)
     }
 
-    /// An estimate of their memory, without the ids that they share with the state.
+    /// An estimate of the memory of the timers, without the ids that they share with the state.
     pub(crate) fn memory_bytes(&self) -> usize {
         2 * tree_bytes::<T, Instant>(self.by_key.len())
     }

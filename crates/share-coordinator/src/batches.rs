@@ -10,7 +10,8 @@ pub struct StateBatch {
     pub first_offset: i64,
     /// The last offset, inclusive.
     pub last_offset: i64,
-    /// 0 is available, 2 acknowledged, 3 archiving and 4 archived. Leaders do not store 1, which is acquired.
+    /// The delivery state: 0 is available, 2 acknowledged, 3 archiving and 4 archived. Leaders do not store 1, which is
+    /// acquired.
     pub delivery_state: i8,
     /// How often the records have been delivered.
     pub delivery_count: i16,

@@ -1,4 +1,4 @@
-//! The key of a share partition, which decides about its coordinator.
+//! The key of a share partition, which determines its coordinator.
 
 use std::fmt;
 use std::sync::Arc;

@@ -133,7 +133,7 @@ impl StateSummary {
 pub struct ShareStateError {
     /// The error code of the partition in a response.
     pub code: ErrorCode,
-    /// The message that goes with it: Kafka's, where it has one.
+    /// The message for that code: Kafka's, where it has one.
     pub message: Cow<'static, str>,
 }
 

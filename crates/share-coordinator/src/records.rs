@@ -53,13 +53,13 @@ pub(crate) struct ShareSnapshot {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ShareUpdate {
     pub(crate) snapshot_epoch: i32,
-    /// -1 if it does not change.
+    /// The new leader epoch, or -1 if it does not change.
     pub(crate) leader_epoch: LeaderEpoch,
-    /// -1 if it does not change.
+    /// The new start offset, or -1 if it does not change.
     pub(crate) start_offset: i64,
     pub(crate) delivery_complete_count: i32,
     pub(crate) state_batches: StateBatches,
-    /// Replaces that of the snapshot, also if it is unknown.
+    /// The epoch that replaces the snapshot's `offsets_epoch`, even if it is unknown.
     pub(crate) offsets_epoch: Option<LeaderEpoch>,
 }
 
@@ -153,7 +153,7 @@ impl ShareRecord {
 
 fn decode_value<M: Message>(value: &Bytes) -> Result<M, ReplayError> {
     decode_versioned(value).map_err(|error| match error {
-        // A newer release has left it behind. Kafka ignores it, too.
+        // A newer release has written it. Kafka ignores it, too.
         DecodeError::Version(version) => ReplayError::UnknownType(version),
         error => error.into(),
     })

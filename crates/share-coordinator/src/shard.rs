@@ -80,9 +80,9 @@ pub(crate) struct ShareShard {
     /// which costs only an append of its own.
     unapplied: BTreeSet<SharePartitionKey>,
     /// The share partitions with a start offset that is not known to be on all disks yet. Every reply about them waits
-    /// for that, also that to a retry after a timeout.
+    /// for that, even the reply to a retry after a timeout.
     unflushed: BTreeMap<SharePartitionKey, u64>,
-    /// The number of flushes that this shard has asked for. It tells those of one share partition apart.
+    /// The number of flushes that this shard has asked for. It distinguishes the flushes of one share partition.
     flush_count: u64,
     /// The offset after the last record that was applied.
     end_offset: i64,
@@ -133,7 +133,7 @@ impl ShareShard {
         };
 
         if let Some(value) = value {
-            // If a power cut takes any other record, jobs are only repeated. Without one of these, the group would skip
+            // If a power cut loses any other record, jobs are only repeated. Without one of these, the group would skip
             // jobs: those that a reset has brought back, or all that wait, by `share.auto.offset.reset`.
             if has_start_offset(&value) && (is_initialization || self.lacks_start_offset(&key)) {
                 effects.flush();
@@ -160,7 +160,7 @@ impl ShareShard {
             .is_none_or(|state| state.summary().start_offset == UNINITIALIZED_START_OFFSET)
     }
 
-    // The operations check their conditions in Kafka's order, which decides about the error if several fail.
+    // The operations check their conditions in Kafka's order, which determines the error if several fail.
 
     fn initialize(
         &self,

@@ -117,7 +117,7 @@ impl StoredState {
     }
 
     /// Fences a leader that is older than the offsets, although no successor has read them yet. Its own offsets would
-    /// pass for those of the successor's log.
+    /// be mistaken for those of the successor's log.
     pub(crate) fn check_offsets_epoch(&self, write: &StateUpdate) -> Result<(), ShareStateError> {
         let is_deposed =
             write.is_epoch_current && Some(write.leader_epoch) < self.current.offsets_epoch;
@@ -192,7 +192,11 @@ impl StoredState {
     ) -> ShareUpdate {
         let current = &self.current;
         let start_offset = write.start_offset.max(current.start_offset);
-        let in_metadata = in_metadata.filter(|_| !write.is_epoch_current);
+        let in_metadata = if write.is_epoch_current {
+            None
+        } else {
+            in_metadata
+        };
         ShareUpdate {
             snapshot_epoch: current.snapshot_epoch,
             leader_epoch: current.leader_epoch,

@@ -130,7 +130,8 @@ proptest! {
     fn each_offset_has_the_highest_state_that_it_was_given(
         updates in prop::collection::vec((any_batches(), -1_i64..20), 1..8),
     ) {
-        let (mut batches, mut model) = (StateBatches::default(), OffsetStates::default());
+        let mut batches = StateBatches::default();
+        let mut model = OffsetStates::default();
         for (changes, start_offset) in updates {
             model.update(&changes, start_offset);
             batches.update(&StateBatches::combined(changes, start_offset), start_offset);

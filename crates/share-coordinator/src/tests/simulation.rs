@@ -240,7 +240,9 @@ async fn run(updates_per_snapshot: usize, steps: Vec<Step>) {
         ));
     }
 
-    histories.into_iter().for_each(check);
+    for history in histories {
+        check(history);
+    }
 }
 
 fn operation() -> impl Strategy<Value = Operation> {
