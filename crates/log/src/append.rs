@@ -22,9 +22,9 @@ use crate::segment::{BatchPosition, NextBatch, PendingBatches, RollReason, Segme
 /// The position of an appended batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogAppendInfo {
-    /// The offset of its first record.
+    /// The offset of the batch's first record.
     pub base_offset: Offset,
-    /// The offset of its last record.
+    /// The offset of the batch's last record.
     pub last_offset: Offset,
     /// The append time that the broker set in the records, or -1 if they keep the producer's timestamps.
     pub log_append_time_ms: i64,
@@ -87,7 +87,7 @@ impl PartitionLog {
         let mut write = GatheredWrite::new(self);
         for (index, batch) in batches.iter().enumerate() {
             if let Some(error) = &write.failure {
-                // It may be the successor of a batch that was not written.
+                // This batch may be the successor of a batch that was not written.
                 results[index] = Some(Err(AppendError::Storage(Arc::clone(error))));
                 continue;
             }
@@ -123,6 +123,7 @@ impl PartitionLog {
                 base_offset: write.next_offset.0,
                 ..batch.header
             };
+
             if header.has_producer_id() {
                 let update = self.producers.update(&header, marker);
                 write
@@ -151,6 +152,7 @@ impl PartitionLog {
 
         self.finish_write(&mut write, batches, &mut results, leader_epoch);
         self.count_producers();
+
         results
             .into_iter()
             .map(|result| result.expect("every batch was written or rejected"))
@@ -185,7 +187,7 @@ impl PartitionLog {
             return match self.producers.check_marker(header, marker, has_new_epoch) {
                 Ok(true) => None,
                 Ok(false) => {
-                    // Its offset is not remembered, but it is not behind the end.
+                    // The log has this marker already. Its offset is not remembered, but it is not after the end.
                     let last = self.reader.log_end_offset().plus(-1);
                     known_at(last, last, -1)
                 }
@@ -257,22 +259,20 @@ impl PartitionLog {
                     .plus(i64::from(batch.header.last_offset_delta)),
             };
 
-            let Some(reason) =
-                write
-                    .segment
-                    .must_roll_before(write.gathered, next, &limits, now_ms)
+            let segment = &write.segment;
+            let Some(reason) = segment.must_roll_before(write.gathered, next, &limits, now_ms)
             else {
                 return Ok(());
             };
 
             self.finish_write(write, batches, results, leader_epoch);
-
             if let Some(error) = &write.failure {
                 return Err(Arc::clone(error));
             }
 
             *write = GatheredWrite::new(self);
 
+            // If the index only may have been full, the next round decides again, now that nothing is pending.
             if reason != RollReason::IndexMayBeFull {
                 self.roll(now_ms).map_err(Arc::new)?;
                 *write = GatheredWrite::new(self);
@@ -281,6 +281,7 @@ impl PartitionLog {
         }
     }
 
+    /// Writes the pending batches, and shows them to readers. If the write fails, they get its error.
     fn finish_write(
         &mut self,
         write: &mut GatheredWrite,
@@ -293,12 +294,8 @@ impl PartitionLog {
         };
 
         let start = write.segment.size_bytes();
-
-        if self
-            .reader
-            .latest_epoch()
-            .is_none_or(|latest| latest < leader_epoch)
-        {
+        let latest_epoch = self.reader.latest_epoch();
+        if latest_epoch.is_none_or(|latest| latest < leader_epoch) {
             self.assign_leader_epoch(leader_epoch, Offset(first.base_offset));
         }
 
@@ -339,6 +336,7 @@ impl PartitionLog {
         write
             .segment
             .append(&positions, self.index_interval_bytes());
+
         self.publish_transactions(&write.segment, &std::mem::take(&mut write.aborted));
 
         if let Err(error) = write.segment.write_index()
@@ -348,6 +346,7 @@ impl PartitionLog {
             tracing::warn!(topic_partition = %self.topic_partition, %error, "cannot write index entries");
         }
 
+        // Readers see the batches only from here on.
         write.segment.publish(end);
         self.reader
             .log_end_offset
@@ -371,10 +370,11 @@ impl PartitionLog {
             self.producers.set(producer_id, before);
         }
 
-        if let Err(error) = write
+        let truncated = write
             .segment
             .file_for_appends()
-            .and_then(|file| file.set_size(start))
+            .and_then(|file| file.set_size(start));
+        if let Err(error) = truncated
             && Fault::of(&error) != Fault::Shortage
         {
             // Data left beyond the end is overwritten by the next append, or truncated by recovery.
@@ -414,6 +414,7 @@ fn write_batches(
         .iter()
         .map(|(_, header)| header.patched_prefix(header.base_offset, leader_epoch.0))
         .collect();
+
     let mut parts = Vec::with_capacity(2 * prefixes.len());
     for (prefix, (index, _)) in prefixes.iter().zip(pending) {
         parts.push(IoSlice::new(prefix));

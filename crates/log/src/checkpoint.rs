@@ -71,11 +71,13 @@ pub(crate) fn read_checked(disk: &dyn Disk, path: &Path) -> io::Result<Option<Ve
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         other => other?,
     };
+
     let mut entries: Vec<String> = String::from_utf8_lossy(&bytes)
         .lines()
         .skip(2)
         .map(str::to_owned)
         .collect();
+
     let checksum = entries.pop();
     Ok((checksum == Some(checksum_line(&entries))).then_some(entries))
 }

@@ -71,9 +71,9 @@ pub type CheckDone<'a> = dyn Fn(usize) -> bool + 'a;
 
 /// The segments that can be compacted.
 struct CleanableSegments {
-    /// All from the start of the log, including those that were compacted before.
+    /// All segments from the start of the log, including those that were compacted before.
     segments: Vec<Arc<Segment>>,
-    /// The index of the first one with records that were not compacted yet.
+    /// The index of the first segment with records that were not compacted yet.
     first_dirty: usize,
 }
 
@@ -98,7 +98,6 @@ impl PartitionLog {
                 .map(|segment| segment.size_bytes())
                 .sum::<u64>()
         };
-
         let dirty_ratio = size(&segments[first_dirty..]) as f64 / size(&segments).max(1) as f64;
         let is_due = self.overdue_ms(&segments[first_dirty..], now_ms)? > 0
             || dirty_ratio > self.config.min_cleanable_dirty_ratio;
@@ -108,13 +107,12 @@ impl PartitionLog {
     /// Returns by how many milliseconds the oldest of these records exceeds `max.compaction.lag.ms`.
     fn overdue_ms(&self, segments: &[Arc<Segment>], now_ms: i64) -> io::Result<i64> {
         let mut overdue_ms = 0;
-
         if self.config.max_compaction_lag_ms < i64::MAX {
             for segment in segments {
                 let first = segment.first_timestamp()?;
                 if first > 0 {
-                    overdue_ms = overdue_ms
-                        .max(now_ms.saturating_sub(first) - self.config.max_compaction_lag_ms);
+                    let age_ms = now_ms.saturating_sub(first);
+                    overdue_ms = overdue_ms.max(age_ms - self.config.max_compaction_lag_ms);
                 }
             }
         }
@@ -186,7 +184,7 @@ impl PartitionLog {
             return Ok(None);
         };
 
-        // Compaction removes markers. Only a durable snapshot after them then tells which transactions have ended.
+        // Compaction removes markers. Only a durable snapshot after them then shows which transactions have ended.
         let snapshot = self.folder.file(self.active().base_offset(), "snapshot");
         if !segments.iter().all(|segment| segment.is_durable())
             || self.folder.disk.facts(&snapshot)?.is_none()
@@ -197,6 +195,7 @@ impl PartitionLog {
         let start = segments[first_dirty]
             .base_offset()
             .max(self.reader.cleaned_end());
+
         Ok(Some(Compaction {
             folder: Arc::clone(&self.folder),
             reader: Arc::clone(&self.reader),
@@ -256,9 +255,9 @@ impl PartitionLog {
 
         self.forget_synced_segments()?;
         new.rename(FileRole::Swap)?;
-
         // From here on, the next start completes the replacement.
         self.folder.sync()?;
+
         let mut removed = RemovedFiles::default();
         for segment in old {
             removed.0.extend(segment.rename(FileRole::Deleted)?);
@@ -266,10 +265,10 @@ impl PartitionLog {
 
         // The snapshot at the start of the new segment is that of the first old one.
         for segment in &old[1..] {
-            removed.0.extend(
-                self.folder
-                    .set_aside(&self.folder.file(segment.base_offset(), "snapshot"))?,
-            );
+            let snapshot = self.folder.file(segment.base_offset(), "snapshot");
+            removed
+                .0
+                .extend(self.folder.rename_for_deletion(&snapshot)?);
         }
 
         new.rename(FileRole::Current)?;
@@ -358,7 +357,7 @@ pub struct CompactedSegment {
 }
 
 impl CompactedSegment {
-    /// Returns the offsets of the segments that it replaces.
+    /// Returns the offsets of the segments that this one replaces.
     #[must_use]
     pub fn offsets(&self) -> Range<Offset> {
         self.replaced[0].base_offset()..self.replaced[self.replaced.len() - 1].next_offset()
@@ -435,10 +434,9 @@ impl Compaction {
                 let damaged = |reason: &str| damaged(segment, header.base_offset, reason);
                 let records = usize::try_from(header.record_count)
                     .map_err(|_| damaged("no number of records"))?;
-                if !keys
-                    .offsets
-                    .has_room_for(records, Offset(header.last_offset()))
-                {
+                let last_offset = Offset(header.last_offset());
+                if !keys.offsets.has_room_for(records, last_offset) {
+                    // The remaining keys are left to the next compaction, unless not even the first batch fits.
                     let is_stuck = keys.end == self.start;
                     let error = CompactionError::TooManyKeys(Offset(header.base_offset));
                     return if is_stuck { Err(error) } else { Ok(keys) };
@@ -447,7 +445,8 @@ impl Compaction {
                 PlainBatch::new(checked_batch(segment, &mut walk, &header)?)
                     .and_then(|batch| {
                         batch.for_each(|record| {
-                            if let Some(key) = record.key.filter(|_| record.offset >= self.start.0)
+                            if let Some(key) = record.key
+                                && record.offset >= self.start.0
                             {
                                 keys.offsets.set(key, Offset(record.offset));
                             }
@@ -473,8 +472,8 @@ impl Compaction {
         Ok(keys)
     }
 
-    /// Returns which segments become one, so that small segments do not accumulate. Only those with records before the
-    /// end of `keys` are included.
+    /// Returns which segments become one, so that small segments do not accumulate. Only segments with records before
+    /// the end of `keys` are included.
     #[must_use]
     pub fn groups(&self, keys: &LatestKeys) -> Vec<Range<usize>> {
         let count = self
@@ -547,10 +546,8 @@ impl Compaction {
             while let Some(header) = walk.header()? {
                 let written_bytes = writer.size_bytes() - counted_bytes;
                 counted_bytes += written_bytes;
-
-                if !goes_on(
-                    header.size_bytes() + usize::try_from(written_bytes).unwrap_or(usize::MAX),
-                ) {
+                let written_bytes = usize::try_from(written_bytes).unwrap_or(usize::MAX);
+                if !goes_on(header.size_bytes() + written_bytes) {
                     return Err(CompactionError::Stopped);
                 }
 
@@ -645,7 +642,7 @@ impl Compaction {
                 .is_some_and(|horizon| horizon <= self.now_ms)
     }
 
-    /// A marker stays as long as its transaction has batches, and then as long as a tombstone.
+    /// Decides about a marker. It stays as long as its transaction has batches, and then as long as a tombstone.
     fn retain_marker(
         &self,
         header: &BatchHeader,
@@ -665,6 +662,7 @@ impl Compaction {
         }
     }
 
+    /// Decides about the records of a batch: each stays if it is the latest of its key, and not an expired tombstone.
     fn retain(
         &self,
         header: &BatchHeader,
@@ -691,7 +689,7 @@ impl Compaction {
 pub(crate) fn remove_cleaned(folder: &Folder, base_offset: Offset) {
     for suffix in COMPACTED_SUFFIXES {
         // The next start removes the files that cannot be removed now.
-        drop(folder.remove_if_there(&folder.file_as(base_offset, suffix, FileRole::Cleaned)));
+        let _ = folder.remove_if_there(&folder.file_as(base_offset, suffix, FileRole::Cleaned));
     }
 }
 
@@ -743,12 +741,13 @@ fn group(
         let fits = joined.log_bytes <= log_bytes_max
             && joined.index_bytes <= index_bytes_max
             && joined.offsets.end.0 - joined.offsets.start.0 <= RELATIVE_MAX;
-        match groups.last_mut().filter(|_| fits) {
-            Some(group) => {
+
+        match groups.last_mut() {
+            Some(group) if fits => {
                 group.end = at + 1;
                 total = joined;
             }
-            None => {
+            _ => {
                 groups.push(at..at + 1);
                 total = segment.clone();
             }

@@ -26,13 +26,13 @@ const FILE_NAME: &str = "damage-checkpoint";
 /// What has happened to some records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DamageKind {
-    /// They are corrupt or missing, and reading them fails.
+    /// The records are corrupt or missing, and reading them fails.
     Unreadable,
-    /// An operator has given them up, so readers pass over them.
+    /// An operator has given the records up, so readers pass over them.
     Accepted,
-    /// They were synced, and the log ended before them at its start. A follower fetches them again.
+    /// The records were synced, and the log ended before them at its start. A follower fetches them again.
     LostEnd,
-    /// This replica has led after it lost them from its end, so other records get their offsets.
+    /// This replica has led after it lost the records from its end, so other records get their offsets.
     Reused,
 }
 
@@ -62,11 +62,11 @@ impl DamageKind {
 /// Consecutive records that a log lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// What has happened to them.
+    /// What has happened to the records.
     pub kind: DamageKind,
-    /// Their offsets. Never empty.
+    /// The offsets of the records. Never empty.
     pub offsets: Range<Offset>,
-    /// The start of the oldest transaction whose marker may be among them, or else their own start.
+    /// The start of the oldest transaction whose marker may be among the records, or else the start of the records.
     pub(crate) undecided_from: Offset,
 }
 
@@ -80,7 +80,7 @@ pub(crate) fn overlap(a: &Range<Offset>, b: &Range<Offset>) -> Option<Range<Offs
 }
 
 impl KnownDamage {
-    /// Reads the file. One that is damaged itself counts as empty: the next check finds corrupt batches again.
+    /// Reads the file. A file that is damaged itself counts as empty: the next check finds corrupt batches again.
     pub(crate) fn read(folder: &Folder) -> io::Result<Self> {
         let lines = checkpoint::read_checked(&*folder.disk, &folder.path.join(FILE_NAME))?
             .unwrap_or_default();
@@ -132,7 +132,7 @@ impl KnownDamage {
         self.0.is_empty()
     }
 
-    /// Whether both have the same file.
+    /// Whether both would be stored as the same file.
     pub(crate) fn has_same_entries(&self, other: &Self) -> bool {
         let stored = |damage: &Damage| (damage.kind, damage.offsets.clone());
         self.0.iter().map(stored).eq(other.0.iter().map(stored))
@@ -165,7 +165,6 @@ impl KnownDamage {
     pub(crate) fn add_unreadable(&mut self, offsets: Range<Offset>) {
         let mut new = Self::default();
         new.insert(DamageKind::Unreadable, offsets);
-
         for hole in self.holes() {
             new.remove_holes(&hole.offsets);
         }
@@ -212,8 +211,8 @@ impl KnownDamage {
             }
 
             let before = damage.offsets.start..damage.offsets.end.min(offsets.start);
-            let behind = damage.offsets.start.max(offsets.end)..damage.offsets.end;
-            for rest in [before, behind].into_iter().filter(|rest| !rest.is_empty()) {
+            let after = damage.offsets.start.max(offsets.end)..damage.offsets.end;
+            for rest in [before, after].into_iter().filter(|rest| !rest.is_empty()) {
                 self.0.push(Damage {
                     offsets: rest,
                     ..damage.clone()

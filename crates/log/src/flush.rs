@@ -12,7 +12,7 @@ use crate::segment::Segment;
 /// The files to sync. Created under the log's lock, run without it.
 #[derive(Debug)]
 pub struct FlushWork {
-    /// Opened in advance, so that retention may rename them in the meantime.
+    /// The files to sync. They are opened in advance, so that retention may rename them in the meantime.
     pub(crate) files: io::Result<Vec<Arc<dyn DiskFile>>>,
     /// The folder, if names in it have changed.
     pub(crate) folder: Option<Arc<Folder>>,
@@ -42,7 +42,7 @@ impl FlushWork {
     /// Like [`Self::run`], and calls `on_synced` after each sync, so that a slow disk can be told from a stalled one.
     ///
     /// # Errors
-    /// Those of [`Self::run`].
+    /// The errors of [`Self::run`].
     pub fn run_reporting(self, on_synced: impl Fn()) -> io::Result<FlushResult> {
         for file in self.files? {
             file.sync().map_err(lost)?;
@@ -58,8 +58,8 @@ impl FlushWork {
     }
 }
 
-/// If a disk turns out to be full only when it is synced, it has lost data that it had accepted. Trying again does not
-/// help.
+/// Turns a shortage during a sync into a failure of the disk. If a disk turns out to be full only when it is synced, it
+/// has lost data that it had accepted. Trying again does not help.
 pub(crate) fn lost(error: io::Error) -> io::Error {
     if Fault::of(&error) == Fault::Shortage {
         io::Error::other(error)

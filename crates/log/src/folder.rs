@@ -60,7 +60,7 @@ impl FileRole {
     }
 }
 
-/// `TOPIC-P/`.
+/// The folder of a partition's log, `TOPIC-P/`.
 #[derive(Debug)]
 pub(crate) struct Folder {
     pub(crate) disk: Arc<dyn Disk>,
@@ -107,18 +107,21 @@ impl Folder {
             .try_for_each(|suffix| self.remove_if_there(&self.file(base_offset, suffix)))
     }
 
-    /// Renames all files of a segment. Current readers can continue, and the next start deletes the files. Returns the
-    /// new names.
-    pub(crate) fn set_segment_aside(&self, base_offset: Offset) -> io::Result<Vec<PathBuf>> {
+    /// Renames all files of a segment for deletion. Current readers can continue, and the next start deletes the files.
+    /// Returns the new names.
+    pub(crate) fn rename_segment_for_deletion(
+        &self,
+        base_offset: Offset,
+    ) -> io::Result<Vec<PathBuf>> {
         let mut renamed = Vec::new();
         for suffix in SEGMENT_SUFFIXES {
-            renamed.extend(self.set_aside(&self.file(base_offset, suffix))?);
+            renamed.extend(self.rename_for_deletion(&self.file(base_offset, suffix))?);
         }
         Ok(renamed)
     }
 
     /// Renames a file that is to be deleted, if it exists. Returns the new name.
-    pub(crate) fn set_aside(&self, path: &Path) -> io::Result<Option<PathBuf>> {
+    pub(crate) fn rename_for_deletion(&self, path: &Path) -> io::Result<Option<PathBuf>> {
         let mut name = OsString::from(path.as_os_str());
         name.push(DELETED_SUFFIX);
 
@@ -143,12 +146,16 @@ impl Folder {
 pub(crate) fn base_offset_of(name: &str, suffix: &str) -> Option<Offset> {
     let digits = name.strip_suffix(suffix)?.strip_suffix('.')?;
     let plain = digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit());
-    plain.then(|| digits.parse().ok().map(Offset))?
+    if !plain {
+        return None;
+    }
+
+    digits.parse().ok().map(Offset)
 }
 
 /// Whether a file contains data that a recovery has removed from the log: `OFFSET.log.damaged` or
 /// `OFFSET.log.N.damaged`.
-pub(crate) fn is_kept_aside(name: &str) -> bool {
+pub(crate) fn is_damaged_tail(name: &str) -> bool {
     name.strip_suffix(DAMAGED_SUFFIX).is_some_and(|name| {
         let numbered = name
             .rsplit_once('.')
@@ -204,7 +211,7 @@ mod tests {
 
         assert_eq!(folder.offsets_of("log").unwrap(), [Offset(7)]);
 
-        let renamed = folder.set_segment_aside(Offset(7)).unwrap();
+        let renamed = folder.rename_segment_for_deletion(Offset(7)).unwrap();
         assert_eq!(renamed.len(), 3);
         assert!(
             renamed
@@ -212,7 +219,12 @@ mod tests {
                 .all(|path| disk.facts(path).unwrap().is_some())
         );
         assert_eq!(folder.offsets_of("log").unwrap(), []);
-        assert!(folder.set_segment_aside(Offset(7)).unwrap().is_empty());
+        assert!(
+            folder
+                .rename_segment_for_deletion(Offset(7))
+                .unwrap()
+                .is_empty()
+        );
 
         folder.remove_segment(Offset(7)).unwrap();
     }

@@ -61,7 +61,7 @@ impl Region {
 impl PartitionLog {
     /// Appends complete batches without changing them. Ignores an incomplete batch at the end, and everything from the
     /// first batch with an epoch after `followed`: a later leader wrote it, and this log must first be compared with
-    /// that leader's (KAFKA-18723). Offsets may have gaps, which compaction leaves behind.
+    /// that leader's (KAFKA-18723). Offsets may have gaps, which compaction leaves.
     ///
     /// # Errors
     /// See [`FollowError`].
@@ -82,7 +82,6 @@ impl PartitionLog {
         let mut next_offset = self.reader.log_end_offset();
         for header in batch_headers(records) {
             let batch = &records[region.end..region.end + header.size_bytes()];
-
             if header.partition_leader_epoch > followed.0 {
                 break;
             }
@@ -102,6 +101,7 @@ impl PartitionLog {
             }
 
             self.make_room_for(&header, records, &mut region, now_ms)?;
+
             region.end += header.size_bytes();
             region.first_timestamp.get_or_insert(header.max_timestamp);
             next_offset = Offset(header.last_offset() + 1);
@@ -184,12 +184,8 @@ impl PartitionLog {
 
         for header in &headers {
             let epoch = LeaderEpoch(header.partition_leader_epoch);
-            if epoch.0 >= 0
-                && self
-                    .reader
-                    .latest_epoch()
-                    .is_none_or(|latest| latest < epoch)
-            {
+            let is_new = |latest: Option<LeaderEpoch>| latest.is_none_or(|latest| latest < epoch);
+            if epoch.0 >= 0 && is_new(self.reader.latest_epoch()) {
                 self.assign_leader_epoch(epoch, Offset(header.base_offset));
             }
         }
@@ -202,7 +198,6 @@ impl PartitionLog {
                 start + bytes.len() as u64,
                 segment_bytes(&self.config),
             );
-
             file.write_vectored_at(&[IoSlice::new(bytes)], start)
         });
 
@@ -213,11 +208,9 @@ impl PartitionLog {
             }
 
             // If this fails too, the next append overwrites the remains, or recovery truncates them.
-            drop(
-                segment
-                    .file_for_appends()
-                    .and_then(|file| file.set_size(start)),
-            );
+            let _ = segment
+                .file_for_appends()
+                .and_then(|file| file.set_size(start));
             return Err(error);
         }
 
@@ -230,8 +223,8 @@ impl PartitionLog {
             end += position.size_bytes() as u64;
             self.unflushed_records += i64::from(header.record_count);
 
-            let (batch, behind) = rest.split_at(position.size_bytes());
-            rest = behind;
+            let (batch, after) = rest.split_at(position.size_bytes());
+            rest = after;
 
             if header.has_producer_id() {
                 let marker = header
@@ -257,6 +250,7 @@ impl PartitionLog {
             tracing::warn!(topic_partition = %self.topic_partition, %error, "could not write index entries");
         }
 
+        // Readers see the batches only from here on.
         segment.publish(end);
         self.reader
             .log_end_offset
@@ -275,19 +269,15 @@ impl PartitionLog {
 
         let fresh = self.create_segment(offset, now_ms)?;
         self.folder.sync()?;
+
         self.forget_content(offset);
         *self.producers = ProducerStates::default();
         self.count_producers();
         self.publish_transactions(&self.active(), &[]);
 
-        self.reader
-            .remote
-            .has_start_file
-            .store(false, Ordering::Release);
-        self.reader
-            .remote
-            .is_unconfirmed
-            .store(true, Ordering::Release);
+        let remote = &self.reader.remote;
+        remote.has_start_file.store(false, Ordering::Release);
+        remote.is_unconfirmed.store(true, Ordering::Release);
 
         // Readers that see the new bounds must not find the old segments.
         self.reader.segments.store(Arc::new(vec![Arc::new(fresh)]));
@@ -301,28 +291,25 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Hands the files of the segments with records from `kept_from` on to `keeper`. Copies nothing. The log has to be
-    /// restarted next. Blocks.
+    /// Sets aside the files of the segments with records from `kept_from` on, through `writer`. Copies nothing. The log
+    /// has to be restarted next. Blocks.
     ///
     /// # Errors
     /// The disk's error. The log must then be reopened.
     pub fn keep_segments(
         &mut self,
         kept_from: Offset,
-        keeper: &mut SetAsideWriter,
+        writer: &mut SetAsideWriter,
     ) -> io::Result<()> {
         self.forget_synced_segments()?;
 
         let segments = self.reader.segments.load_full();
         // Newest first, so that a crash in between leaves a shorter log, not one with a gap.
-        keeper.keep(
-            &self.folder,
-            None,
-            segments
-                .iter()
-                .rev()
-                .filter(|segment| segment.next_offset() > kept_from),
-        )
+        let kept = segments
+            .iter()
+            .rev()
+            .filter(|segment| segment.next_offset() > kept_from);
+        writer.set_aside(&self.folder, None, kept)
     }
 
     /// Deletes the files of all records, epochs and producers.

@@ -54,21 +54,21 @@ pub fn shows_compaction(records: &[u8]) -> bool {
         .any(|header| has_lost_records(&header) || header.delete_horizon_ms().is_some())
 }
 
-/// A fetched batch behind a gap whose offset nothing confirms. No checksum covers that field.
+/// A fetched batch after a gap whose offset nothing confirms. No checksum covers that field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DoubtfulBatch {
-    /// Its position in the fetched records, in bytes.
+    /// The position of the batch in the fetched records, in bytes.
     pub position: usize,
-    /// The offset that it would have without a gap.
+    /// The offset that the batch would have without a gap.
     pub expected_offset: Offset,
-    /// The offset of its last record, according to its header.
+    /// The offset of the batch's last record, according to its header.
     pub last_offset: Offset,
     /// Whether the next batch begins at or before that offset, so that one of the two is damaged. Otherwise, it is the
     /// last batch.
     pub is_contradicted: bool,
 }
 
-/// Returns the first batch that begins behind a gap, and is not followed by one with a later offset.
+/// Returns the first batch that begins after a gap, and is not followed by one with a later offset.
 #[must_use]
 pub fn find_doubtful_batch(records: &[u8], fetch_offset: Offset) -> Option<DoubtfulBatch> {
     let mut doubtful: Option<DoubtfulBatch> = None;
@@ -85,8 +85,8 @@ pub fn find_doubtful_batch(records: &[u8], fetch_offset: Offset) -> Option<Doubt
         }
 
         let last_offset = Offset(header.last_offset());
-        let is_behind_gap = header.base_offset > expected_offset.0;
-        doubtful = is_behind_gap.then_some(DoubtfulBatch {
+        let is_after_gap = header.base_offset > expected_offset.0;
+        doubtful = is_after_gap.then_some(DoubtfulBatch {
             position,
             expected_offset,
             last_offset,
@@ -104,7 +104,7 @@ pub fn find_doubtful_batch(records: &[u8], fetch_offset: Offset) -> Option<Doubt
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct GapAfterSegment {
     pub(crate) base_offset: Offset,
-    /// The offset after its last batch.
+    /// The offset after the segment's last batch.
     pub(crate) end: Offset,
     pub(crate) next_base_offset: Offset,
     /// The offset after the batch with the largest timestamp, according to the time index that was written when the
@@ -117,7 +117,7 @@ pub(crate) struct GapAfterSegment {
 impl GapAfterSegment {
     /// Whether the segment is complete. This replica has compacted its log up to `cleaned_end`.
     pub(crate) fn is_legitimate(self, cleaned_end: Offset) -> bool {
-        // Dohle syncs such a segment before it begins the next one. Only the index tells of a loss where earlier
+        // Dohle syncs such a segment before it begins the next one. Only the index reveals a loss where earlier
         // releases did not.
         let is_out_of_reach = is_beyond_index(self.base_offset, self.next_base_offset)
             && self.indexed_end.is_none_or(|indexed| indexed <= self.end);

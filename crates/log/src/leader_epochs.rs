@@ -24,11 +24,11 @@ pub(crate) struct LeaderEpochs {
 /// The state of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FileState {
-    /// It does not contain the current entries.
+    /// The file does not contain the current entries.
     Stale,
-    /// It contains the current entries.
+    /// The file contains the current entries.
     Written,
-    /// It contains the current entries and is synced.
+    /// The file contains the current entries and is synced.
     Synced,
 }
 
@@ -39,12 +39,11 @@ impl LeaderEpochs {
     /// Returns the disk's error, or `InvalidData` if the file is damaged.
     pub(crate) fn open(disk: Arc<dyn Disk>, directory: &Path) -> io::Result<Self> {
         let mut epochs = Self::empty(disk, directory);
+        let consequence = "leader epochs are taken from the batches";
+        let lines = checkpoint::read(&*epochs.disk, &epochs.path, consequence)?;
+
         let mut before = (-1, -1);
-        for line in checkpoint::read(
-            &*epochs.disk,
-            &epochs.path,
-            "leader epochs are taken from the batches",
-        )? {
+        for line in lines {
             let entry = line
                 .split_once(' ')
                 .and_then(|(epoch, start)| {
@@ -136,7 +135,7 @@ impl LeaderEpochs {
         self.state == FileState::Synced
     }
 
-    /// The file returned by [`Self::file_to_sync`] may not have been synced.
+    /// Notes that the file returned by [`Self::file_to_sync`] may not have been synced.
     pub(crate) fn on_sync_failed(&mut self) {
         if self.state == FileState::Synced {
             self.state = FileState::Written;
@@ -175,6 +174,7 @@ impl LeaderEpochs {
         if self.latest().is_some_and(|latest| latest >= epoch) {
             return Ok(());
         }
+
         self.entries.retain(|(_, begun)| *begun < start);
         self.entries.push((epoch, start));
         self.write()
@@ -217,7 +217,6 @@ impl LeaderEpochs {
     pub(crate) fn truncate_to(&mut self, end: Offset) -> io::Result<()> {
         let before = self.entries.len();
         self.entries.retain(|(_, start)| *start < end);
-
         if self.entries.len() == before {
             Ok(())
         } else {

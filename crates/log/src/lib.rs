@@ -1,8 +1,32 @@
 //! Partition replicas on disk, and the log directories that contain them. The files have Kafka's format.
 //!
 //! A [`PartitionLog`] has a single owner that appends, rolls and deletes. Readers share its [`LogReader`], which never
-//! waits for an append. A [`LogDirectory`] is one entry in `log.dirs`. This crate does not start tasks or threads: work
-//! that may block is returned to the caller, who decides where to run it.
+//! waits for an append. A [`LogDirectory`] is one entry in `log.dirs`, with its lock and its checkpoints.
+//!
+//! # The way of one batch
+//! [`PartitionLog::append_as_leader`] checks the sequence of the batch's producer, assigns the offsets, and writes all
+//! waiting batches together. [`PartitionLog::append_as_follower`] keeps the offsets that the leader has assigned. The
+//! log end offset moves only after the write has succeeded. [`LogReader::read`] then returns a [`LogSlice`]: a range of
+//! a file, which the caller can send without copying it.
+//!
+//! The batch is durable once the [`FlushWork`] of [`PartitionLog::flush_work`] has run, and
+//! [`PartitionLog::on_flushed`] then advances the recovery point. After a crash, [`PartitionLog::open`] verifies the
+//! batches from that point on.
+//!
+//! # Work that takes long
+//! A flush, a [`Compaction`], a [`SegmentCheck`], a [`SegmentRepair`] and a [`LogCopy`] to another directory all have
+//! three steps. The owner plans the work under the log's lock, the work runs without that lock, and the owner applies
+//! the result unless the log has changed meanwhile.
+//!
+//! # Records that are not in the segments
+//! Old records of a tiered topic are read through a [`RemoteLog`]. [`Damage`] names the records that a log has had and
+//! cannot read. Records that have to leave a log but may still be needed are *set aside* in a [`SetAsideFolder`]. A
+//! [`StrayPartition`] is something else: a whole log that the metadata does not place in its directory.
+//!
+//! # What this crate may not do
+//! It starts no tasks or threads: the caller decides where to run the work that may block. It reaches files only
+//! through `dohle-seams`, and knows neither the metadata of the cluster nor other replicas. Who leads, and which
+//! records are committed, is decided in `dohle-replication`.
 
 mod append;
 mod checkpoint;

@@ -94,6 +94,7 @@ impl ReadOptions {
         let size_bytes = self.size_from(&batch, limit);
         let more_follows = segment.next_offset() < upper_bound;
         let is_recent = !more_follows && size.saturating_sub(batch.position) <= RECENT_BYTES;
+
         Ok(Some(LogSlice {
             file: segment.file()?,
             position: batch.position,
@@ -190,12 +191,13 @@ pub struct LogReader {
     pub(crate) recovery_point: AtomicI64,
     /// See [`Self::flush_offset`].
     pub(crate) flush_offset: AtomicI64,
-    /// Never locked while a file is written: data workers read them, and a disk may hang.
+    /// The leader epochs. Never locked while a file is written: data workers read them, and a disk may hang.
     pub(crate) epochs: RwLock<LeaderEpochs>,
-    /// The epoch that their file had for the last record when the log was opened, before a recovery added any.
+    /// The epoch that the file of the epochs had for the last record when the log was opened, before a recovery added
+    /// any.
     pub(crate) stored_last_epoch: Option<LeaderEpoch>,
     pub(crate) remote: RemoteState,
-    /// `None` if there is none, as in nearly all logs.
+    /// The known damage; `None` if there is none, as in nearly all logs.
     pub(crate) damage: ArcSwapOption<KnownDamage>,
 }
 
@@ -281,7 +283,7 @@ impl LogReader {
     #[must_use]
     pub fn last_stable_offset(&self, high_watermark: Offset) -> Offset {
         let first_open = Offset(self.first_open_transaction.load(Ordering::Acquire));
-        // Its first records may have been deleted.
+        // The first records of the transaction may have been deleted.
         high_watermark.min(first_open.max(self.log_start_offset()))
     }
 
@@ -402,17 +404,14 @@ impl LogReader {
                     .map_err(ReadError::of(active))?;
             }
 
-            if slice.size_bytes == 0
-                || !segments
-                    .iter()
-                    .any(|segment| segment.has_aborted_since(offset))
-            {
+            let has_aborted = |segment: &Arc<Segment>| segment.has_aborted_since(offset);
+            if slice.size_bytes == 0 || !segments.iter().any(has_aborted) {
                 return Ok((slice, Vec::new()));
             }
 
             let end = slice.position + slice.size_bytes as u64;
             let end = segments[0]
-                .offset_behind(end, waiting)
+                .offset_after(end, waiting)
                 .map_err(ReadError::of(&segments[0]))?;
             let aborted = read_aborted(segments, &(offset..end.min(last_stable_offset)), waiting)?;
             Ok((slice, aborted))
@@ -431,8 +430,8 @@ impl LogReader {
         aborted_in(&segments[first..], range, Waiting::ForDisk)
     }
 
-    /// Retention or compaction may delete a segment's files after `read` has chosen it. A second `read` then finds the
-    /// segment's successor, or returns the appropriate error.
+    /// Runs `read`, and once more if a file is missing. Retention or compaction may delete a segment's files after
+    /// `read` has chosen it. A second `read` then finds the segment's successor, or returns the appropriate error.
     fn unless_deleted<T>(read: impl Fn() -> Result<T, ReadError>) -> Result<T, ReadError> {
         match read() {
             Err(ReadError::Storage { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
@@ -460,7 +459,7 @@ impl LogReader {
         Ok(located)
     }
 
-    /// A range ends before the next hole, so that the following read meets it.
+    /// Locates a range in a log with holes. The range ends before the next hole, so that the following read meets it.
     fn locate_between_holes(
         &self,
         mut wanted: ReadOptions,
@@ -511,7 +510,7 @@ impl LogReader {
         let end = self.log_end_offset();
         let segments = self.segments.load();
 
-        // An offset before these very segments would pass for a gap of compaction, and records would be skipped.
+        // An offset before these very segments would be mistaken for a gap of compaction, and records would be skipped.
         let start = self.log_start_offset();
         let local_base = segments[0].base_offset();
         let start = if self.was_tiered() {
@@ -538,7 +537,10 @@ impl LogReader {
                         offset: requested,
                     });
                 }
-                ControlFlow::Continue(later) => (offset, wanted.offset) = (later, later),
+                ControlFlow::Continue(later) => {
+                    offset = later;
+                    wanted.offset = later;
+                }
             }
         }
 
@@ -559,6 +561,7 @@ impl LogReader {
             }
         }
 
+        // There is nothing to read yet.
         let at = segments.len() - 1;
         let file = segments[at].file().map_err(ReadError::of(&segments[at]))?;
         let slice = LogSlice {
@@ -691,8 +694,8 @@ impl LogReader {
                 .map(|segment| segment.max_timestamp().0)
                 .max()
                 .unwrap_or(-1);
-            let start = self.log_start_offset();
 
+            let start = self.log_start_offset();
             let local_base = segments[0].base_offset();
             if self
                 .remote_timestamp_max(local_base)

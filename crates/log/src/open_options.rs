@@ -20,9 +20,9 @@ pub struct OpenOptions {
     pub open_files: Arc<OpenFiles>,
     /// The partition's folder, `TOPIC-P`.
     pub directory: PathBuf,
-    /// For log messages.
+    /// The partition, for log messages.
     pub topic_partition: TopicPartition,
-    /// Must match `partition.metadata`. The file is written if it is missing.
+    /// The id of the topic, which must match `partition.metadata`. The file is written if it is missing.
     pub topic_id: TopicId,
     /// The topic's configuration.
     pub config: Arc<TopicConfig>,

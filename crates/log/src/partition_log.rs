@@ -55,10 +55,10 @@ pub struct PartitionLog {
     pub(crate) config: Arc<TopicConfig>,
     pub(crate) producer_id_expiration_ms: i64,
     pub(crate) reader: Arc<LogReader>,
-    /// Boxed because a partition must stay small.
+    /// The state of the producers. Boxed because a partition must stay small.
     pub(crate) producers: Box<ProducerStates>,
     pub(crate) verifications: VerificationStates,
-    /// `None` if the memory of the node has no limit.
+    /// The log's part of the budget for producers. `None` if the memory of the node has no limit.
     pub(crate) account: Option<Box<ProducerAccount>>,
     pub(crate) unflushed_records: i64,
     /// When the oldest unflushed record was appended.
@@ -91,6 +91,7 @@ impl PartitionLog {
             path: directory.clone(),
             source,
         };
+
         let fresh = disk.facts(directory).map_err(storage)?.is_none();
         if fresh {
             disk.create_directories(directory).map_err(storage)?;
@@ -182,6 +183,7 @@ impl PartitionLog {
 
         log.look_for_first_snapshot();
         log.publish_transactions(&log.active(), &[]);
+
         log.reader.set_damage(loaded.damage);
         log.change_damage(|_| ()).map_err(storage)?;
 
@@ -219,7 +221,7 @@ impl PartitionLog {
         reserve_bytes(&self.config)
     }
 
-    /// Nothing before `start` is there any more, and nothing behind it yet.
+    /// Notes that the log is empty at `start`: nothing before it is there any more, and nothing after it yet.
     pub(crate) fn forget_content(&mut self, start: Offset) {
         self.reader.recovery_point.store(start.0, Ordering::Release);
         self.reader.cleaned_end.store(start.0, Ordering::Release);
@@ -240,15 +242,17 @@ impl PartitionLog {
         };
 
         let jitter_max = self.config.segment_jitter_ms.min(segment_ms);
+        let partition = self.topic_partition.partition;
+        let jitter = jitter_ms(
+            self.jitter_salt,
+            partition,
+            segment.base_offset(),
+            jitter_max,
+        );
+
         RollLimits {
             segment_bytes: segment_bytes(&self.config),
-            segment_ms: segment_ms
-                - jitter_ms(
-                    self.jitter_salt,
-                    self.topic_partition.partition,
-                    segment.base_offset(),
-                    jitter_max,
-                ),
+            segment_ms: segment_ms - jitter,
             index_bytes: index_bytes(&self.config),
         }
     }
@@ -289,9 +293,9 @@ impl PartitionLog {
 
     /// Begins to ask the transaction coordinator whether the producer of a batch may begin a transaction here. Returns
     /// the condition for the batch once the coordinator has agreed, or `None` if it continues a transaction of this
-    /// leader epoch, so that nobody needs to be asked. `has_own_epoch` tells whether each transaction of the producer
-    /// has a new epoch. If the node has no room for the producer, the condition is one under which the batch is
-    /// refused, and sent again.
+    /// leader epoch, so that the coordinator need not be asked. `has_own_epoch` says whether each transaction of the
+    /// producer has a new epoch. If the node has no room for the producer, the condition is one under which the batch
+    /// is refused, and sent again.
     pub fn begin_verification(
         &mut self,
         header: &BatchHeader,
@@ -326,10 +330,10 @@ impl PartitionLog {
 
     /// Records that a leader epoch starts at `start_offset`. Earlier and already known epochs are ignored.
     pub fn assign_leader_epoch(&mut self, epoch: LeaderEpoch, start_offset: Offset) {
-        if let Err(error) = self
+        let assigned = self
             .reader
-            .change_epochs(|epochs| epochs.assign(epoch, start_offset))
-        {
+            .change_epochs(|epochs| epochs.assign(epoch, start_offset));
+        if let Err(error) = assigned {
             // The next flush writes them or fails.
             tracing::warn!(topic_partition = %self.topic_partition, %error, "cannot write the leader epochs");
         }
@@ -376,7 +380,6 @@ impl PartitionLog {
                 }
 
                 self.snapshot_offset = NO_SNAPSHOT;
-
                 if active.unseal(index_bytes(&self.config))?.is_none() {
                     let message =
                         format!("a segment cannot be read back after a failed roll: {error}");
@@ -399,8 +402,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Recovery accepts a gap between segments that are as far apart as an index reaches. So no power failure may leave
-    /// one.
+    /// Syncs the earlier segments if the next one begins far away. Recovery accepts a gap between segments that are as
+    /// far apart as an index reaches. So no power failure may leave one.
     fn sync_before_distant_segment(&self, base_offset: Offset) -> io::Result<()> {
         let segments = self.reader.segments.load();
         let mut unsynced = segments
@@ -518,11 +521,10 @@ impl PartitionLog {
             .recovery_point
             .fetch_max(flushed.end_offset.0, Ordering::AcqRel);
         self.has_flushed = true;
-        flushed
-            .sealed
-            .iter()
-            .for_each(|segment| segment.set_durable());
 
+        for segment in &flushed.sealed {
+            segment.set_durable();
+        }
         if !flushed.sealed.is_empty() {
             self.note_synced_segments();
         }
@@ -547,7 +549,7 @@ impl PartitionLog {
     /// Like [`Self::close`], and calls `on_synced` after each sync.
     ///
     /// # Errors
-    /// Those of [`Self::close`].
+    /// The errors of [`Self::close`].
     pub fn close_reporting(&mut self, on_synced: impl Fn()) -> io::Result<()> {
         let end = self.reader.log_end_offset();
         let segments = self.reader.segments.load();
@@ -589,11 +591,8 @@ impl PartitionLog {
     fn remove_old_snapshots(&self, end: Offset) -> io::Result<()> {
         let segments = self.reader.segments.load();
         for offset in self.folder.offsets_of("snapshot")? {
-            if offset != end
-                && !segments
-                    .iter()
-                    .any(|segment| segment.base_offset() == offset)
-            {
+            let is_base = |segment: &Arc<Segment>| segment.base_offset() == offset;
+            if offset != end && !segments.iter().any(is_base) {
                 self.folder
                     .remove_if_there(&self.folder.file(offset, "snapshot"))?;
             }
@@ -639,14 +638,14 @@ impl PartitionLog {
         self.truncate_and_keep(offset, None)
     }
 
-    /// Like [`Self::truncate_to`], and hands the removed records to `keeper`, if there is one.
+    /// Like [`Self::truncate_to`], and sets the removed records aside through `writer`, if there is one.
     ///
     /// # Errors
-    /// Those of [`Self::truncate_to`].
+    /// The errors of [`Self::truncate_to`].
     pub fn truncate_and_keep(
         &mut self,
         offset: Offset,
-        keeper: Option<&mut SetAsideWriter>,
+        writer: Option<&mut SetAsideWriter>,
     ) -> io::Result<()> {
         if offset >= self.reader.log_end_offset() {
             // As long as such an epoch is listed, each leader sees a divergence, and this replica would truncate
@@ -698,15 +697,15 @@ impl PartitionLog {
             write_start(&self.folder, end)?;
         }
 
-        if let Some(keeper) = keeper {
+        if let Some(writer) = writer {
             // Newest first, so that a crash in between leaves a shorter log, not one with a gap.
-            keeper.keep(&self.folder, Some((&active, end)), gone.iter().rev())?;
+            writer.set_aside(&self.folder, Some((&active, end)), gone.iter().rev())?;
         }
 
         active.truncate_to(end)?;
 
         for segment in &gone {
-            // The snapshot at the new end stays: if the log was compacted up to there, its batches do not tell the
+            // The snapshot at the new end stays: if the log was compacted up to there, its batches do not show the
             // state.
             for suffix in COMPACTED_SUFFIXES {
                 self.folder
@@ -714,14 +713,11 @@ impl PartitionLog {
             }
         }
 
-        for snapshot in self
-            .folder
-            .offsets_of("snapshot")?
-            .into_iter()
-            .filter(|snapshot| *snapshot > end)
-        {
-            self.folder
-                .remove_if_there(&self.folder.file(snapshot, "snapshot"))?;
+        for snapshot in self.folder.offsets_of("snapshot")? {
+            if snapshot > end {
+                self.folder
+                    .remove_if_there(&self.folder.file(snapshot, "snapshot"))?;
+            }
         }
 
         // The removed data must not reappear next to later appends.
@@ -737,6 +733,7 @@ impl PartitionLog {
 
         self.folder.sync()?;
         self.names_changed = false;
+
         self.change_damage(|damage| damage.remove_holes(&(end..Offset(i64::MAX))))?;
         self.rebuild_producers(end)?;
         self.note_synced_segments();
@@ -755,9 +752,7 @@ impl PartitionLog {
             false,
             account,
         )?;
-
         *self.producers = restored.producers;
-
         if let Some(account) = &mut self.account {
             account.finish_replay(&mut self.producers);
         }

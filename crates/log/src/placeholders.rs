@@ -11,7 +11,8 @@ use crate::producers::reset::{abort_markers, placed};
 /// The offsets of one placeholder. Two of them fit into a segment.
 const PLACEHOLDER_OFFSETS: i64 = 1 << 30;
 const PLACEHOLDERS_MAX: i64 = 1024;
-/// With the present time, these batches would be found by every search for the older records behind them.
+/// The timestamp of placeholders. With the present time, they would be found by every search for the older records
+/// after them.
 const NO_TIMESTAMP: i64 = -1;
 
 /// Whether [`PartitionLog::placeholders`] has made this batch, so that the source has another one at its offsets.

@@ -30,7 +30,8 @@ use crate::segment::transaction_index::AbortedTransaction;
 /// Why remote records cannot be read now.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RemoteError {
-    /// They are being downloaded, or wait for their turn. The end of a download wakes those who watch the partition.
+    /// The records are being downloaded, or wait for their turn. The end of a download wakes the readers that watch the
+    /// partition.
     #[error("the records are being downloaded")]
     Downloading,
     /// A transient error.
@@ -110,7 +111,7 @@ pub(crate) struct RemoteState {
     /// Whether the folder has the [`RESTORING_FILE`].
     pub(crate) is_half_restored: AtomicBool,
     pub(crate) lacks_first_snapshot: AtomicBool,
-    /// Boxed because a partition must stay small.
+    /// The newest timestamp of the remote records. Boxed because a partition must stay small.
     pub(crate) newest: Mutex<Option<Box<NewestRemote>>>,
 }
 
@@ -132,7 +133,8 @@ impl LogReader {
         self.was_tiered() && offset < self.first_base_offset() && offset >= self.log_start_offset()
     }
 
-    /// Whether [`PartitionLog::begin_tiering`](crate::PartitionLog::begin_tiering) was ever called for its records.
+    /// Whether [`PartitionLog::begin_tiering`](crate::PartitionLog::begin_tiering) was ever called for the log's
+    /// records.
     #[must_use]
     pub fn was_tiered(&self) -> bool {
         self.remote.has_start_file.load(Ordering::Acquire)
@@ -161,7 +163,7 @@ impl LogReader {
     #[must_use]
     pub fn compactable_end(&self, end: Offset) -> Offset {
         if self.is_half_restored() {
-            // Its download may begin anew.
+            // Its download may begin again.
             return Offset(0);
         }
 

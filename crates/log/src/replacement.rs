@@ -33,11 +33,8 @@ impl ReplacementFolder {
     /// # Errors
     /// Returns the disk's error.
     pub fn remove(&self) -> io::Result<()> {
-        match self
-            .parent
-            .disk
-            .remove_directory_all(&self.options.directory)
-        {
+        let disk = &self.parent.disk;
+        match disk.remove_directory_all(&self.options.directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             other => other,
         }
@@ -149,13 +146,14 @@ impl PartitionLog {
         new.account = copy.account;
         new.truncations = self.truncations.wrapping_add(1);
 
+        // Readers share the old `LogReader`, so it stays, and gets the content of the new one.
         let opened = std::mem::replace(&mut new.reader, Arc::clone(&self.reader));
         *self = new;
+
         *self.reader.epochs.write() = opened.epochs.read().clone();
         self.reader.segments.store(opened.segments.load_full());
         self.reader.set_damage(opened.known_damage());
         self.reader.cleaned_end.store(0, Ordering::Release);
-
         self.reader.recovery_point.store(
             opened.recovery_point.load(Ordering::Acquire),
             Ordering::Release,
@@ -163,7 +161,6 @@ impl PartitionLog {
         self.reader
             .log_end_offset
             .store(opened.log_end_offset().0, Ordering::Release);
-
         self.reader
             .log_start_offset
             .store(opened.log_start_offset().0, Ordering::Release);
@@ -171,11 +168,11 @@ impl PartitionLog {
             .remote
             .has_start_file
             .store(false, Ordering::Release);
-
         self.reader
             .remote
             .lacks_first_snapshot
             .store(false, Ordering::Release);
+
         self.publish_transactions(&self.active(), &[]);
 
         Ok(())

@@ -43,7 +43,7 @@ struct Limits {
 struct AgeLimit {
     age_ms: i64,
     now_ms: i64,
-    /// Whether the records stay in the bucket. One from the future then does not keep its segment (KAFKA-20609).
+    /// Whether the records stay in the bucket. A record from the future then does not keep its segment (KAFKA-20609).
     is_local: bool,
 }
 
@@ -107,7 +107,8 @@ impl PartitionLog {
         )
     }
 
-    /// Like [`Self::delete_old_segments`], but gives `keeper` the segments that still had readable records.
+    /// Like [`Self::delete_old_segments`], but sets aside through `writer` the segments that still had readable
+    /// records.
     ///
     /// # Errors
     /// Returns the disk's error.
@@ -116,7 +117,7 @@ impl PartitionLog {
         high_watermark: Offset,
         expiry: Expiry,
         now_ms: i64,
-        keeper: Option<&mut SetAsideWriter>,
+        writer: Option<&mut SetAsideWriter>,
     ) -> io::Result<RemovedFiles> {
         let segments = Arc::clone(&self.reader.segments.load());
         let mut count = self.deletable(&segments, self.retention_limits(expiry), high_watermark)?;
@@ -154,7 +155,7 @@ impl PartitionLog {
             tracing::warn!(topic_partition = %self.topic_partition, %error, "cannot write the leader epochs");
         }
 
-        self.remove_oldest(count, keeper.map(|keeper| (keeper, former_start)))
+        self.remove_oldest(count, writer.map(|writer| (writer, former_start)))
     }
 
     fn retention_limits(&self, expiry: Expiry) -> Limits {
@@ -204,8 +205,8 @@ impl PartitionLog {
             .is_some_and(|end| end <= start)
     }
 
-    /// Raises the log start offset, and removes the sealed segments below it at once. `keeper` gets those with records
-    /// from `kept_from` on. The other files are renamed; the caller must delete them. Blocks.
+    /// Raises the log start offset, and removes the sealed segments below it at once. `writer` sets aside those with
+    /// records from `kept_from` on. The other files are renamed; the caller must delete them. Blocks.
     ///
     /// # Errors
     /// Returns the disk's error.
@@ -213,13 +214,13 @@ impl PartitionLog {
         &mut self,
         start: Offset,
         kept_from: Offset,
-        keeper: &mut SetAsideWriter,
+        writer: &mut SetAsideWriter,
     ) -> io::Result<RemovedFiles> {
         self.raise_log_start_offset(start)?;
 
         let count =
             self.reader.segments.load()[1..].partition_point(|next| next.base_offset() <= start);
-        self.remove_oldest(count, Some((keeper, kept_from)))
+        self.remove_oldest(count, Some((writer, kept_from)))
     }
 
     /// The offset below which local retention has no use for the segments. If that includes the active one, the log is
@@ -268,14 +269,15 @@ impl PartitionLog {
         self.remove_oldest(count, None)
     }
 
-    /// `keeper` gets the segments with records from the given offset on.
+    /// Removes the `count` oldest segments. `writer` sets aside the segments with records from the given offset on.
     fn remove_oldest(
         &mut self,
         count: usize,
-        mut keeper: Option<(&mut SetAsideWriter, Offset)>,
+        mut writer: Option<(&mut SetAsideWriter, Offset)>,
     ) -> io::Result<RemovedFiles> {
         let segments = self.reader.segments.load_full();
         let (gone, kept) = segments.split_at(count);
+
         self.forget_synced_segments()?;
         self.reader.segments.store(Arc::new(kept.to_vec()));
         self.names_changed = true;
@@ -283,13 +285,14 @@ impl PartitionLog {
         let mut removed = RemovedFiles::default();
         for (at, segment) in gone.iter().enumerate() {
             // Only after the older ones are gone, so that a crash leaves no gap.
-            if let Some((keeper, _)) = keeper.take_if(|(_, from)| segment.next_offset() > *from) {
-                keeper.keep(&self.folder, None, gone[at..].iter())?;
+            if let Some((writer, _)) = writer.take_if(|(_, from)| segment.next_offset() > *from) {
+                writer.set_aside(&self.folder, None, gone[at..].iter())?;
             }
 
-            removed
-                .0
-                .extend(self.folder.set_segment_aside(segment.base_offset())?);
+            let renamed = self
+                .folder
+                .rename_segment_for_deletion(segment.base_offset())?;
+            removed.0.extend(renamed);
         }
 
         self.change_damage(|damage| damage.forget_before(kept[0].base_offset()))?;
@@ -307,6 +310,7 @@ impl PartitionLog {
         let log_start_offset = self.reader.log_start_offset();
         let mut total_bytes: u64 = segments.iter().map(|segment| segment.size_bytes()).sum();
         let damage = self.reader.known_damage();
+
         let mut count = 0;
         for (at, segment) in segments.iter().enumerate() {
             let size_bytes = segment.size_bytes();
@@ -322,8 +326,8 @@ impl PartitionLog {
             let is_beyond_size = limits.size_bytes.is_some_and(|max| total_bytes >= max);
             if !is_before_start && !is_beyond_size {
                 // The age of records in a hole is unknown, so their segment expires with the next one.
-                if !is_active && damage.has_hole_in(&(segment.base_offset()..segment.next_offset()))
-                {
+                let offsets = segment.base_offset()..segment.next_offset();
+                if !is_active && damage.has_hole_in(&offsets) {
                     continue;
                 }
                 if limits.age_of(segment)? == Age::Retained {

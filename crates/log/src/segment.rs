@@ -50,10 +50,10 @@ pub(crate) struct BatchPosition {
     pub(crate) base_offset: Offset,
     pub(crate) last_offset: Offset,
     pub(crate) position: u64,
-    /// Narrow, because each log keeps many positions.
+    /// The size of the batch. The type is narrow, because each log keeps many positions.
     size_bytes: u32,
     pub(crate) max_timestamp: i64,
-    /// Whether it has records for applications: it is no marker, and compaction has not emptied it.
+    /// Whether the batch has records for applications: it is no marker, and compaction has not emptied it.
     pub(crate) has_data: bool,
 }
 
@@ -79,7 +79,7 @@ impl BatchPosition {
 /// number of logs.
 #[derive(Debug)]
 enum Handle {
-    /// For reading and writing.
+    /// The file is open for reading and writing.
     Open(Arc<dyn DiskFile>),
     OnDemand(Option<Weak<dyn DiskFile>>),
 }
@@ -96,7 +96,7 @@ struct Inner {
     max_timestamp: (i64, Offset),
     /// The largest timestamp of the first batch.
     first_timestamp: Option<i64>,
-    /// `None` if it has to be rebuilt from the batches.
+    /// The index of aborted transactions; `None` if it has to be rebuilt from the batches.
     transactions: Option<TransactionIndex>,
     /// The bytes that a recovery or a check has found corrupt, in ascending order. Lookups pass over them.
     corrupt: Option<Arc<[CorruptRange]>>,
@@ -116,7 +116,7 @@ pub(crate) struct Segment {
     next_offset: AtomicI64,
     /// The time of creation or opening. Determines the segment's age if its batches have no timestamps.
     created_ms: i64,
-    /// Whether it is sealed and fully durable, including the indexes.
+    /// Whether the segment is sealed and fully durable, including the indexes.
     durable: AtomicBool,
     /// The [`FileRole`]. Changes only under the lock of `inner`, so that no reader opens a file during a renaming.
     role: AtomicU8,
@@ -127,7 +127,7 @@ pub(crate) struct Segment {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RollLimits {
     pub(crate) segment_bytes: u64,
-    /// With the jitter already subtracted.
+    /// `segment.ms`, with the jitter already subtracted.
     pub(crate) segment_ms: i64,
     pub(crate) index_bytes: usize,
 }
@@ -299,11 +299,8 @@ impl Segment {
         let mut renamed = Vec::new();
         for suffix in COMPACTED_SUFFIXES {
             let name = self.folder.file_as(self.base_offset, suffix, to);
-            match self
-                .folder
-                .disk
-                .rename(&self.folder.file_as(self.base_offset, suffix, from), &name)
-            {
+            let former = self.folder.file_as(self.base_offset, suffix, from);
+            match self.folder.disk.rename(&former, &name) {
                 Ok(()) => renamed.push(name),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(error),
@@ -351,7 +348,7 @@ impl Segment {
     }
 
     fn open_for_writing(&self) -> io::Result<Arc<dyn DiskFile>> {
-        // An empty file that somebody has removed is no loss.
+        // An empty file that has been removed is no loss.
         let mode = if self.size_bytes() == 0 {
             OpenMode::CreateOrOpen
         } else {
@@ -368,7 +365,7 @@ impl Segment {
     }
 
     /// Gives up the file that is kept open, and returns it. The next append opens it again. Returns `None` if the
-    /// segment is in use, for the same reason as above.
+    /// segment is in use, because it never waits, like [`Self::may_be_open`].
     pub(crate) fn release_file(&self) -> Option<Arc<dyn DiskFile>> {
         let mut inner = self.inner.try_write()?;
         let Handle::Open(file) = &inner.handle else {
@@ -477,10 +474,9 @@ impl Segment {
             if inner.bytes_since_index_entry > index_interval_bytes
                 && let Some(last) = self.relative(batch.last_offset)
             {
-                inner.index.add_offset(
-                    last,
-                    u32::try_from(batch.position).expect("a segment is smaller than 2 GiB"),
-                );
+                let position =
+                    u32::try_from(batch.position).expect("a segment is smaller than 2 GiB");
+                inner.index.add_offset(last, position);
 
                 let (timestamp, offset) = inner.max_timestamp;
                 if let Some(relative) = self.relative(offset) {
@@ -603,9 +599,9 @@ impl Segment {
     pub(crate) fn add_aborted(&self, aborted: &[AbortedTransaction]) {
         let mut inner = self.inner.write();
         let transactions = inner.transactions.get_or_insert_default();
-        aborted
-            .iter()
-            .for_each(|transaction| transactions.add(*transaction));
+        for transaction in aborted {
+            transactions.add(*transaction);
+        }
 
         if let Err(error) = transactions.write(&*self.folder.disk, &self.path("txnindex"))
             && Fault::of(&error) != Fault::Shortage

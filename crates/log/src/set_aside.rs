@@ -1,5 +1,5 @@
-//! Records that have left a log, and are kept for an operator. Strays are something else: whole logs that the metadata
-//! does not place on this broker.
+//! Records that have left a log, and are set aside for an operator. Strays are something else: whole logs that the
+//! metadata does not place on this broker.
 
 pub(crate) mod damaged_tails;
 pub(crate) mod folders;

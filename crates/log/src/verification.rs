@@ -93,11 +93,11 @@ pub struct CheckedAmount {
     pub segments: u64,
     /// The number of valid batches.
     pub batches: u64,
-    /// The number of records in them.
+    /// The number of records in the valid batches.
     pub records: u64,
     /// The size of the segments, without their indexes.
     pub bytes: u64,
-    /// The number of files that an earlier recovery has kept because valid batches followed the damage.
+    /// The number of files that an earlier recovery has set aside because valid batches followed the damage.
     pub kept_files: u64,
 }
 
@@ -133,7 +133,7 @@ pub struct StoredLog {
     disk: Arc<dyn Disk>,
     folder: PathBuf,
     size_bytes: u64,
-    circumstances: CheckContext,
+    context: CheckContext,
 }
 
 impl StoredLog {
@@ -168,7 +168,7 @@ impl StoredLog {
 /// The logs in a folder.
 #[derive(Clone, Debug)]
 pub struct StoredLogs {
-    /// In no particular order.
+    /// The logs, in no particular order.
     pub logs: Vec<StoredLog>,
     /// Whether a node is using the log directory.
     pub is_running: bool,

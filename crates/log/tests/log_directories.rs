@@ -257,7 +257,7 @@ fn checkpoints_that_kafka_has_emptied_are_restored() {
 #[test]
 fn copies_do_not_count_after_another_program_has_used_the_logs() {
     let disk = taken_over_from_kafka();
-    // The topic was created anew under Kafka, which then failed to start.
+    // The topic was created again under Kafka, which then failed to start.
     write_as_kafka(&disk, &[NO_ENTRIES, NO_ENTRIES, "0\n1\norders 0 7\n"]);
     assert_eq!(offsets_of_orders(&disk), [0, 0, 7]);
 

@@ -18,19 +18,19 @@ pub struct KeyMemory {
     pub bytes_max: usize,
     /// The share of the table that may be used, up to [`Self::FILL_MAX`]. Lookups in a fuller table take more steps.
     pub fill_max: f64,
-    /// Determines the hashes.
+    /// The seed of the hashes.
     pub seed: u64,
 }
 
 impl KeyMemory {
-    /// Beyond this, a lookup would take dozens of steps.
+    /// The highest share of the table that may be used. Beyond it, a lookup would take dozens of steps.
     pub const FILL_MAX: f64 = 0.95;
 }
 
 /// The latest offset of each key in a range of offsets.
 #[derive(Debug)]
 pub(crate) struct KeyOffsets {
-    /// 0 is a free slot. Memory that was never written takes no space.
+    /// The entries; 0 is a free slot. Memory that was never written takes no space.
     slots: Vec<u128>,
     count: usize,
     count_max: usize,
@@ -74,6 +74,7 @@ impl KeyOffsets {
         // The bits that are not stored choose the slot. The product has 40 bits more than the number of slots.
         let first = ((hash & OFFSET_MASK) * self.slots.len() as u128) >> OFFSET_BITS;
         let mut at = usize::try_from(first).expect("less than the number of slots");
+
         while self.slots[at] != 0 && (self.slots[at] ^ hash) > OFFSET_MASK {
             at = if at + 1 == self.slots.len() {
                 0

@@ -105,11 +105,11 @@ impl SegmentWriter {
             .write_vectored_at(&[IoSlice::new(&self.buffer)], self.position)?;
         self.position += self.buffer.len() as u64;
         self.buffer.clear();
+
         self.segment
             .append(&self.batches, self.index_interval_bytes);
         self.batches.clear();
         self.segment.publish(self.position);
-
         Ok(())
     }
 

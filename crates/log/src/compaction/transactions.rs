@@ -39,6 +39,7 @@ impl CompactedTransactions {
         Ok(())
     }
 
+    /// The aborted transaction of the batch's producer whose offsets include the batch, if there is one.
     fn aborted_around(&self, header: &BatchHeader) -> Option<&AbortedTransaction> {
         let producer_id = ProducerId(header.producer_id);
         let offset = Offset(header.base_offset);

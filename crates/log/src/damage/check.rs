@@ -18,7 +18,7 @@ use crate::log_reader::LogReader;
 use crate::partition_log::PartitionLog;
 use crate::segment::{CorruptRange, ExpectedEpochs, Segment, SegmentScan};
 
-/// A disk fails to read whole pages.
+/// The size of a page. A disk fails to read whole pages.
 const PAGE_BYTES: usize = 4096;
 
 /// What reading a segment has shown.
@@ -75,7 +75,8 @@ pub struct SegmentCheck {
     scan: SegmentScan,
     known: KnownDamage,
     findings: ScanFindings,
-    /// `None` if only the batches are checked, or if some are corrupt: their repair writes the indexes anew.
+    /// The comparison of the derived files. `None` if only the batches are checked, or if some are corrupt: their
+    /// repair rebuilds the indexes.
     derived: Option<DerivedFiles>,
 }
 
@@ -125,7 +126,9 @@ impl SegmentCheck {
             }
         }
 
-        if let Some(derived) = self.derived.as_mut().filter(|_| self.scan.is_at_end()) {
+        if self.scan.is_at_end()
+            && let Some(derived) = &mut self.derived
+        {
             derived.mend_indexes(&self.segment)?;
         }
 
@@ -135,13 +138,10 @@ impl SegmentCheck {
     /// Makes the readers of the segment avoid its corrupt bytes, and logs new ones.
     pub(crate) fn finish(self, topic_partition: &TopicPartition) -> ScanFindings {
         let former = self.segment.corrupt_ranges();
-        for place in self
-            .findings
-            .corrupt
-            .iter()
-            .filter(|place| !former.contains(place))
-        {
-            report_corrupt(topic_partition, &self.segment, place);
+        for place in &self.findings.corrupt {
+            if !former.contains(place) {
+                report_corrupt(topic_partition, &self.segment, place);
+            }
         }
 
         self.segment.set_corrupt_ranges(&self.findings.corrupt);
@@ -184,18 +184,21 @@ impl PartitionLog {
         let at = segments
             .iter()
             .position(|segment| Arc::ptr_eq(segment, &check.segment));
-        let Some(at) =
-            at.filter(|_| check.truncations == self.truncations && check.scan.is_at_end())
-        else {
+        let Some(at) = at else {
             return Ok(RebuiltFiles::default());
         };
+        if check.truncations != self.truncations || !check.scan.is_at_end() {
+            return Ok(RebuiltFiles::default());
+        }
 
         let derived = check.derived.take();
         let findings = check.finish(&self.topic_partition);
         self.change_damage(|damage| findings.apply_to(damage))?;
-        derived.map_or(Ok(RebuiltFiles::default()), |derived| {
-            self.mend_derived_files(&segments[..=at], &derived)
-        })
+
+        match derived {
+            Some(derived) => self.mend_derived_files(&segments[..=at], &derived),
+            None => Ok(RebuiltFiles::default()),
+        }
     }
 }
 
@@ -206,14 +209,14 @@ pub enum IntactRecords {
     Found(Bytes),
     /// A hole that is known, or corrupt bytes that no check has found yet.
     Damaged {
-        /// The offset behind it.
+        /// The offset after the damage.
         end: Offset,
         /// Whether an operator has given up these records.
         is_accepted: bool,
     },
     /// The log has no record there, and knows of no damage. Compaction leaves such gaps.
     Gap {
-        /// The offset behind it.
+        /// The offset after the gap.
         end: Offset,
     },
     /// The offset is outside the local log.
@@ -276,6 +279,7 @@ fn read_intact(
     let mut lacking = IntactRecords::Gap {
         end: segment.next_offset(),
     };
+
     while !scan.is_at_end() && wanted < offsets.end && records.len() < bytes_max {
         let Some(header) = scan.intact_batch()? else {
             let place = scan.skip_damage()?;
@@ -343,10 +347,9 @@ impl DiskFile for CheckedFile {
             read => return read,
         }
 
-        for (page, at) in buffer
-            .chunks_mut(PAGE_BYTES)
-            .zip((position..).step_by(PAGE_BYTES))
-        {
+        // Page by page, so that only the unreadable pages count as damage.
+        let positions = (position..).step_by(PAGE_BYTES);
+        for (page, at) in buffer.chunks_mut(PAGE_BYTES).zip(positions) {
             let count = file.read_past_cache(page, at).unwrap_or(0);
             page[count..].fill(0);
         }

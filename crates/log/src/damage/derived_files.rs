@@ -22,16 +22,16 @@ type EpochEntry = (LeaderEpoch, Offset);
 /// The derived files that a check has rebuilt.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RebuiltFiles {
-    /// Whether one of the segment's three indexes is among them.
+    /// Whether one of the segment's three indexes was rebuilt.
     pub has_index: bool,
-    /// Whether the leader epochs of the log are. Those of its other segments may then be wrong, too.
+    /// Whether the leader epochs of the log were rebuilt. The epochs of its other segments may then be wrong, too.
     pub has_leader_epochs: bool,
 }
 
 /// What the batches of one segment have shown so far.
 #[derive(Debug, Default)]
 pub(super) struct DerivedFiles {
-    /// `None` once they cannot be compared any further.
+    /// The offset and time index; `None` once they cannot be compared any further.
     indexes: Option<Indexes>,
     has_unreadable_index: bool,
     has_rebuilt_index: bool,
@@ -54,10 +54,8 @@ impl DerivedFiles {
         let position = scan.position();
         self.contradicting_count += usize::from(scan.differs_in_epoch(header));
 
-        if self
-            .indexes
-            .as_mut()
-            .is_some_and(|indexes| indexes.note(position, header).is_err())
+        if let Some(indexes) = &mut self.indexes
+            && indexes.note(position, header).is_err()
         {
             self.indexes = None;
             self.has_unreadable_index = true;
@@ -65,7 +63,6 @@ impl DerivedFiles {
 
         let epoch = LeaderEpoch(header.partition_leader_epoch);
         let end = Offset(header.last_offset() + 1);
-
         match self.epochs.last_mut() {
             Some(((last, _), last_end)) if *last == epoch => *last_end = end,
             _ if epoch.0 < 0 => {}
@@ -119,16 +116,17 @@ fn corrected_epochs(
 
     let ((first_epoch, first_start), _) = found[0];
     let ((last_epoch, _), end) = found[found.len() - 1];
+
     let before = listed
         .iter()
         .filter(|(epoch, start)| *epoch <= first_epoch && *start < first_start);
-
-    let behind = listed
+    let after = listed
         .iter()
         .filter(|(epoch, start)| *epoch > last_epoch && *start >= end);
+
     let mut corrected: Vec<_> = before
         .chain(found.iter().map(|(entry, _)| entry))
-        .chain(behind)
+        .chain(after)
         .copied()
         .collect();
     corrected.dedup_by_key(|(epoch, _)| *epoch);
@@ -138,8 +136,8 @@ fn corrected_epochs(
 
 impl LogReader {
     /// Returns the leader epoch of the last batch if the log lists another one for it. One of the two is damaged then,
-    /// and replicas would take each other for diverged. Epochs never fall, so the result is at least that of the batch
-    /// before. Blocks.
+    /// and replicas would conclude that they have diverged. Epochs never fall, so the result is at least that of the
+    /// batch before. Blocks.
     ///
     /// # Errors
     /// Returns the disk's error.
@@ -176,13 +174,9 @@ fn epoch_of_batch(segment: &Segment, offset: Offset) -> io::Result<Option<EpochE
         return Ok(None);
     };
 
-    let header = BatchWalk::new(
-        segment.file()?,
-        batch.position,
-        segment.size_bytes(),
-        LOOKUP_BYTES,
-    )
-    .header()?;
+    let file = segment.file()?;
+    let header =
+        BatchWalk::new(file, batch.position, segment.size_bytes(), LOOKUP_BYTES).header()?;
 
     let epoch = header
         .map(|header| header.partition_leader_epoch)
@@ -217,25 +211,19 @@ impl PartitionLog {
 
     fn mend_aborted(&mut self, segments: &[Arc<Segment>]) -> io::Result<bool> {
         let segment = &segments[segments.len() - 1];
-        // A repair writes the index anew, with the markers that are missing now.
-        if self
-            .reader
-            .has_unreadable_in(&(segment.base_offset()..segment.next_offset()))
-            || segment.has_intact_aborted()?
-        {
+        let offsets = segment.base_offset()..segment.next_offset();
+        // A repair rebuilds the index, with the markers that are missing now.
+        if self.reader.has_unreadable_in(&offsets) || segment.has_intact_aborted()? {
             return Ok(false);
         }
 
         let path = segment.path("txnindex");
         self.look_for_first_snapshot();
 
+        let earlier = Offset(0)..segment.base_offset();
         let mut producers = match producers::recovery::before_last(segments) {
             // The check after the repair of the earlier segment tries again.
-            Err(_)
-                if self
-                    .reader
-                    .has_unreadable_in(&(Offset(0)..segment.base_offset())) =>
-            {
+            Err(_) if self.reader.has_unreadable_in(&earlier) => {
                 return Ok(false);
             }
             producers => producers?,
@@ -258,6 +246,7 @@ impl PartitionLog {
         if derived.contradicting_count < 2 {
             return Ok(false);
         }
+
         let Some(corrected) = corrected_epochs(&self.reader.leader_epochs(), &derived.epochs)
         else {
             return Ok(false);

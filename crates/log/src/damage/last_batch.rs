@@ -13,16 +13,16 @@ use crate::waiting::Waiting;
 /// and a power cut may take an entry of `leader-epoch-checkpoint`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnconfirmedBatch {
-    /// Where the log ends without it.
+    /// Where the log ends without the batch.
     pub previous_end: Offset,
-    /// Whether it begins behind that offset.
+    /// Whether the batch begins after `previous_end`.
     pub follows_gap: bool,
     /// The latest leader epoch that is confirmed, if only this batch claims a later one.
     pub earlier_epoch: Option<LeaderEpoch>,
 }
 
 impl LogReader {
-    /// Returns the last batch of a log that has just been opened, unless it is confirmed. `is_end_confirmed` tells
+    /// Returns the last batch of a log that has just been opened, unless it is confirmed. `is_end_confirmed` says
     /// whether a checkpoint has the log end offset. Blocks.
     ///
     /// # Errors
@@ -41,6 +41,7 @@ impl LogReader {
         if is_end_confirmed && self.stored_last_epoch == self.leader_epoch_at(end.plus(-1)) {
             return Ok(None);
         }
+
         let Some(last) = active.find(end.plus(-1), Waiting::ForDisk)? else {
             return Ok(None);
         };
@@ -49,6 +50,7 @@ impl LogReader {
         let gap = previous_end..last.base_offset;
         let follows_gap =
             !gap.is_empty() && !is_end_confirmed && !self.known_damage().has_hole_in(&gap);
+
         let earlier_epoch = self.stored_last_epoch.and_then(|stored| {
             let earlier = self
                 .leader_epoch_at(last.base_offset.plus(-1))
@@ -86,15 +88,15 @@ impl LogReader {
             })?;
 
             start = start_in_segment.or(start);
-
             if before.is_some() {
                 break;
             }
         }
 
-        Ok(start
-            .filter(|_| before < Some(epoch))
-            .map(|start| (epoch, start)))
+        match start {
+            Some(start) if before < Some(epoch) => Ok(Some((epoch, start))),
+            _ => Ok(None),
+        }
     }
 }
 
@@ -110,17 +112,17 @@ impl PartitionLog {
         };
 
         let topic_partition = &self.topic_partition;
-        tracing::warn!(%topic_partition, %epoch, %start, "listing the leader epoch of the last batch anew");
+        tracing::warn!(%topic_partition, %epoch, %start, "listing the leader epoch of the last batch again");
 
         let start = start.max(self.reader.log_start_offset());
         let mut entries = self.reader.leader_epochs();
         entries.retain(|entry| entry.0 <= epoch && entry.1 < start);
         entries.push((epoch, start));
 
-        if let Err(error) = self
+        let replaced = self
             .reader
-            .change_epochs(|epochs| epochs.replace(entries.into_iter()))
-        {
+            .change_epochs(|epochs| epochs.replace(entries.into_iter()));
+        if let Err(error) = replaced {
             // The next flush writes them or fails.
             tracing::warn!(%topic_partition, %error, "cannot write the leader epochs");
         }

@@ -1,7 +1,7 @@
-//! Writes a damaged segment anew: with its intact batches, and with those that other replicas provide for its holes.
+//! Rewrites a damaged segment: with its intact batches, and with those that other replicas provide for its holes.
 //!
-//! The new segment replaces the old one as a compacted one does, so a crash leaves either of them. Holes that nobody
-//! fills stay known as such.
+//! The new segment replaces the old one as a compacted one does, so a crash leaves either of them. Holes that no
+//! replica fills stay known as such.
 
 use std::io;
 use std::ops::Range;
@@ -31,26 +31,27 @@ use crate::waiting::Waiting;
 /// A segment that has holes or corrupt bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DamagedSegment {
-    /// The offsets that it covers.
+    /// The offsets that the segment covers.
     pub offsets: Range<Offset>,
-    /// The size of its file.
+    /// The size of the segment's file.
     pub size_bytes: u64,
-    /// Its unreadable records from the log start offset on. Empty if it only has corrupt bytes that nobody needs.
+    /// The unreadable records from the log start offset on. Empty if the segment only has corrupt bytes that no reader
+    /// needs.
     pub unreadable: Vec<Range<Offset>>,
 }
 
 /// What a repair needs next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RepairStep {
-    /// It has copied this many bytes, and goes on.
+    /// The repair has copied this many bytes, and goes on.
     Copied(u64),
-    /// It needs these records: [`SegmentRepair::add`] or [`SegmentRepair::leave_out`] has to follow.
+    /// The repair needs these records: [`SegmentRepair::add`] or [`SegmentRepair::leave_out`] has to follow.
     Lacks(Range<Offset>),
     /// [`SegmentRepair::finish`] has to follow.
     Complete,
 }
 
-/// Where and with which settings a segment is to be written anew. Choosing it needs the log's lock, and nothing later
+/// Where and with which settings a segment is to be rewritten. Choosing it needs the log's lock, and nothing later
 /// does until the replacement.
 #[derive(Clone, Debug)]
 pub struct RepairPlan {
@@ -70,7 +71,7 @@ pub struct SegmentRepair {
     plan: RepairPlan,
     scan: SegmentScan,
     writer: SegmentWriter,
-    /// Includes what this scan has found.
+    /// The known damage, including what this scan has found.
     damage: KnownDamage,
     findings: ScanFindings,
     /// The offset after the last batch of the new segment.
@@ -87,7 +88,7 @@ pub struct RepairedSegment {
     plan: RepairPlan,
     segment: Arc<Segment>,
     findings: ScanFindings,
-    /// The state at its end, unless batches or the state at its start are missing.
+    /// The producer state at the end of the segment, unless batches or the state at its start are missing.
     producers: Option<ProducerStates>,
 }
 
@@ -100,10 +101,9 @@ impl LogReader {
         };
 
         let start = self.log_start_offset();
+        let segments = self.segments.load();
         let mut found = Vec::new();
-        for segment in self
-            .segments
-            .load()
+        for segment in segments
             .iter()
             .filter(|segment| segment.next_offset() > start)
         {
@@ -283,11 +283,8 @@ impl SegmentRepair {
             .is_control()
             .then(|| TransactionMarker::decode(batch))
             .flatten();
-        self.aborted.extend(producers::recovery::apply(
-            &mut self.producers,
-            header,
-            marker,
-        ));
+        let aborted = producers::recovery::apply(&mut self.producers, header, marker);
+        self.aborted.extend(aborted);
 
         self.findings.note_intact(header, &self.damage);
         self.written_end = Offset(header.last_offset() + 1);
@@ -338,7 +335,7 @@ pub(crate) fn derive_aborted(
 }
 
 /// Corrects the aborted transactions that follow from the batches of a segment by its former index, as far as holes
-/// keep these batches from telling them: a transaction may have begun or ended there.
+/// keep these batches from showing them: a transaction may have begun or ended there.
 fn with_lost_markers(
     mut aborted: Vec<AbortedTransaction>,
     old: &Segment,
@@ -371,7 +368,7 @@ fn with_lost_markers(
 }
 
 impl RepairedSegment {
-    /// Returns the offsets of the segment that it replaces.
+    /// Returns the offsets of the segment that this one replaces.
     #[must_use]
     pub fn offsets(&self) -> Range<Offset> {
         self.segment.base_offset()..self.segment.next_offset()
@@ -400,15 +397,15 @@ impl PartitionLog {
         })
     }
 
-    /// Puts a repaired segment in the place of the damaged one, whose batches `keeper` gets. Returns its other files,
-    /// to be deleted by the caller, or `None` if the log has changed meanwhile. Blocks.
+    /// Puts a repaired segment in the place of the damaged one, whose batches `writer` sets aside. Returns its other
+    /// files, to be deleted by the caller, or `None` if the log has changed meanwhile. Blocks.
     ///
     /// # Errors
     /// Returns the disk's error. The log must then be reopened.
     pub fn replace_damaged(
         &mut self,
         repaired: RepairedSegment,
-        keeper: &mut SetAsideWriter,
+        writer: &mut SetAsideWriter,
     ) -> io::Result<Option<RemovedFiles>> {
         let RepairedSegment {
             plan,
@@ -422,28 +419,28 @@ impl PartitionLog {
         let at = segments
             .iter()
             .position(|segment| Arc::ptr_eq(segment, old));
-        let has_same_start = self.reader.lacks_first_snapshot() == plan.lacks_first_snapshot;
-        let Some(at) = at.filter(|_| self.truncations == plan.truncations && has_same_start) else {
+
+        let Some(at) = at else {
             return Ok(None);
         };
-
-        let former = old.corrupt_ranges();
-        for place in findings
-            .corrupt
-            .iter()
-            .filter(|place| !former.contains(place))
-        {
-            report_corrupt(&self.topic_partition, old, place);
+        let has_same_start = self.reader.lacks_first_snapshot() == plan.lacks_first_snapshot;
+        if self.truncations != plan.truncations || !has_same_start {
+            return Ok(None);
         }
 
-        // The new segment has no trace of these.
-        self.change_damage(|damage| {
-            findings
-                .corrupt
-                .iter()
-                .for_each(|it| damage.add_unreadable(it.offsets.clone()))
-        })?;
+        let former = old.corrupt_ranges();
+        for place in &findings.corrupt {
+            if !former.contains(place) {
+                report_corrupt(&self.topic_partition, old, place);
+            }
+        }
 
+        // The new segment has no trace of the corrupt bytes, so their offsets are stored first.
+        self.change_damage(|damage| {
+            for place in &findings.corrupt {
+                damage.add_unreadable(place.offsets.clone());
+            }
+        })?;
         self.save_damage()?;
         self.forget_synced_segments()?;
 
@@ -452,14 +449,15 @@ impl PartitionLog {
         }
 
         new.rename(FileRole::Swap)?;
-
         // From here on, the next start completes the replacement.
         self.folder.sync()?;
+
         let removed = RemovedFiles(old.rename(FileRole::Deleted)?);
         new.rename(FileRole::Current)?;
         segments[at] = new;
         self.reader.segments.store(Arc::new(segments));
-        keeper.keep(&self.folder, None, std::iter::once(old))?;
+
+        writer.set_aside(&self.folder, None, std::iter::once(old))?;
         self.folder.sync()?;
         self.change_damage(|damage| findings.apply_to(damage))?;
         self.note_synced_segments();
@@ -467,7 +465,7 @@ impl PartitionLog {
         Ok(Some(removed))
     }
 
-    /// Derives the producers and the aborted transactions of the `later` segments anew, if a start has derived them
+    /// Derives the producers and the aborted transactions of the `later` segments again, if a start has derived them
     /// from batches with a hole. `producers` is the right state at the base of the first one.
     pub(crate) fn correct_producers(
         &mut self,
@@ -485,14 +483,11 @@ impl PartitionLog {
         let Folder { disk, .. } = &*self.folder;
         let first_snapshot = producers::snapshot::encode(&producers);
 
-        for offset in self
-            .folder
-            .offsets_of("snapshot")?
-            .into_iter()
-            .filter(|it| *it > later[0].base_offset())
-        {
-            self.folder
-                .remove_if_there(&self.folder.file(offset, "snapshot"))?;
+        for offset in self.folder.offsets_of("snapshot")? {
+            if offset > later[0].base_offset() {
+                self.folder
+                    .remove_if_there(&self.folder.file(offset, "snapshot"))?;
+            }
         }
 
         let mut damage = self.reader.known_damage();
@@ -511,6 +506,7 @@ impl PartitionLog {
             &self.folder.file(later[0].base_offset(), "snapshot"),
             &first_snapshot,
         )?;
+
         self.snapshot_offset = NO_SNAPSHOT;
         *self.producers = producers;
         self.count_producers();

@@ -23,7 +23,7 @@ pub struct CheckProgress {
 }
 
 impl CheckProgress {
-    /// A file that is missing or damaged lets the check begin anew.
+    /// Reads the progress. If the file is missing or damaged, the check begins again.
     pub(crate) fn read(disk: &dyn Disk, directory: &Path) -> io::Result<Self> {
         let lines = checkpoint::read_checked(disk, &directory.join(FILE_NAME))?.unwrap_or_default();
         let value = |name: &str| {

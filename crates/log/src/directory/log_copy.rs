@@ -1,9 +1,9 @@
 //! A copy of a log in another log directory, which grows while the log is written, until the log can continue there
 //! (KIP-113).
 //!
-//! The copy has the same segments as the log. Their batches are copied without changes, and indexed anew. Retention and
-//! compaction may go on meanwhile: segments that they replace are dropped from the copy, and copied again if it has a
-//! successor. After a truncation, the copy begins anew.
+//! The copy has the same segments as the log. Their batches are copied without changes, and indexed again. Retention
+//! and compaction may go on meanwhile: segments that they replace are dropped from the copy, and copied again if it has
+//! a successor. After a truncation, the copy begins again.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -28,7 +28,7 @@ use crate::waiting::Waiting;
 
 /// The number of bytes that are read at once.
 const CHUNK_BYTES: usize = 1024 * 1024;
-/// The same, if fewer are wanted: a batch's header is smaller.
+/// The least that is read at once, even if fewer bytes are wanted. A batch's header is smaller than this.
 const CHUNK_BYTES_MIN: usize = 512;
 
 /// Why a log cannot be copied.
@@ -58,7 +58,7 @@ pub struct CopySource {
 pub struct CopyProgress {
     /// The number of bytes that were copied by this call.
     pub copied_bytes: usize,
-    /// The number of bytes that the log has in addition.
+    /// The number of bytes of the log that the copy still lacks.
     pub missing_bytes: u64,
     /// The size of the copy in bytes.
     pub size_bytes: u64,
@@ -88,7 +88,7 @@ struct DurablePart {
 #[derive(Debug)]
 pub struct LogCopy {
     folder: Arc<Folder>,
-    /// By base offset.
+    /// The copied segments, by base offset.
     segments: BTreeMap<Offset, CopiedSegment>,
     truncations: Option<u16>,
     prepared: Option<DurablePart>,
@@ -103,7 +103,11 @@ impl CopiedSegment {
     ) -> io::Result<Self> {
         folder.remove_if_there(&folder.file(source.base_offset(), "txnindex"))?;
 
-        let reserve = reserve_bytes(&from.config).filter(|_| is_active);
+        let reserve = if is_active {
+            reserve_bytes(&from.config)
+        } else {
+            None
+        };
         let segment = Segment::create(
             folder,
             source.base_offset(),
@@ -149,6 +153,8 @@ impl CopiedSegment {
         let mut bytes = file
             .read_region(position, available.min(wanted_bytes.max(CHUNK_BYTES_MIN)))
             .map_err(CopyError::Source)?;
+
+        // A batch that is larger than the requested size is read as a whole.
         let first = BatchHeader::decode(&bytes)
             .ok()
             .map(|header| header.size_bytes());
@@ -196,15 +202,15 @@ impl CopiedSegment {
     fn finish_content(&self) -> Result<(), CopyError> {
         self.segment.set_next_offset(self.source.next_offset());
 
-        let unknown = self
+        let unknown_from = self
             .segment
             .last_aborted()
-            .map_or(Offset(0), |last| last.plus(1))..Offset(i64::MAX);
+            .map_or(Offset(0), |last| last.plus(1));
+        let unknown = unknown_from..Offset(i64::MAX);
         let mut aborted = Vec::new();
         self.source
             .find_aborted(&unknown, Waiting::ForDisk, &mut aborted)
             .map_err(CopyError::Source)?;
-
         if !aborted.is_empty() {
             self.segment.add_aborted(&aborted);
         }
@@ -235,13 +241,13 @@ fn copy_snapshot(from: &Folder, to: &Folder, offset: Offset) -> Result<(), CopyE
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         other => other.map_err(CopyError::Source)?,
     };
+
     let write = || {
         let file = to
             .disk
             .open(&to.file(offset, "snapshot"), OpenMode::CreateOrOpen)?;
         file.set_size(0)?;
         file.write_vectored_at(&[IoSlice::new(&bytes)], 0)?;
-
         file.sync()
     };
 
@@ -297,7 +303,7 @@ impl LogCopy {
                 std::collections::btree_map::Entry::Occupied(entry) => entry.into_mut(),
                 std::collections::btree_map::Entry::Vacant(entry) => {
                     if at == 0 {
-                        // The others are copied with the segment before them.
+                        // The other snapshots are copied with the segment before them.
                         copy_snapshot(&source.folder, &self.folder, from.base_offset())?;
                     }
 
@@ -383,6 +389,7 @@ impl LogCopy {
         let is_current = |base: Offset, copied: &CopiedSegment| {
             position(base).is_ok_and(|at| Arc::ptr_eq(&source.segments[at], &copied.source))
         };
+
         let outdated: Vec<_> = self
             .segments
             .iter()
@@ -415,7 +422,7 @@ impl LogCopy {
     /// Makes the copy durable as far as it has come, so that little is left to do while the log is locked. Blocks.
     ///
     /// # Errors
-    /// [`CopyError::Copy`]
+    /// Returns [`CopyError::Copy`].
     pub fn prepare(&mut self, source: &CopySource) -> Result<(), CopyError> {
         let Some((base, copied)) = self.segments.last_key_value() else {
             return Ok(());
@@ -574,6 +581,7 @@ impl PartitionLog {
             path,
             open_files: Arc::clone(open_files),
         });
+
         let segments: Vec<_> = std::mem::take(&mut copy.segments)
             .into_values()
             .map(|copied| {
@@ -587,6 +595,7 @@ impl PartitionLog {
         epochs.set_folder(&folder.path);
         *self.reader.epochs.write() = epochs;
         self.reader.segments.store(Arc::new(segments));
+
         self.folder = folder;
         self.names_changed = true;
         self.unflushed_records = self.unflushed_records.max(1);

@@ -84,7 +84,7 @@ pub enum LogDirectoryError {
     Storage {
         /// The directory.
         path: PathBuf,
-        /// Returns the disk's error.
+        /// The disk's error.
         #[source]
         source: io::Error,
     },
@@ -114,7 +114,7 @@ pub(crate) struct CleanShutdown {
 pub struct SuffixedFolder {
     /// The partition.
     pub partition: TopicPartition,
-    /// 32 hexadecimal digits.
+    /// The unique part of the name: 32 hexadecimal digits.
     pub unique: String,
     /// The path of the folder.
     pub path: PathBuf,
@@ -127,11 +127,11 @@ pub(crate) type Offsets = BTreeMap<TopicPartition, Offset>;
 enum Copies {
     /// Another program has used the logs last, or none has.
     Unmarked,
-    /// They are current, unless a crash has interrupted a write.
+    /// The copies are current, unless a crash has interrupted a write.
     Marked,
-    /// They were read in place of the checkpoints, which an Apache Kafka has emptied.
+    /// The copies were read in place of the checkpoints, which an Apache Kafka has emptied.
     Needed,
-    /// This process keeps them equal to the checkpoints.
+    /// This process keeps the copies equal to the checkpoints.
     Maintained,
 }
 
@@ -150,7 +150,8 @@ pub struct LogDirectory {
     copies: Mutex<Copies>,
     pub(crate) check_progress: Mutex<CheckProgress>,
     had_current_segments: bool,
-    /// Whether the high watermarks are written with the entry that says so.
+    /// Whether the high watermarks are written with the entry that says that the files `segment-checkpoint` are
+    /// current.
     vouches_for_segments: AtomicBool,
     _lock: Mutex<Box<dyn DiskLock>>,
 }
@@ -241,6 +242,7 @@ impl LogDirectory {
             path: path.to_owned(),
             source,
         };
+
         disk.create_directories(path).map_err(storage)?;
 
         let _lock = lock(disk, path)?;
@@ -249,7 +251,7 @@ impl LogDirectory {
             return Err(LogDirectoryError::AlreadyFormatted(path.to_owned()));
         }
 
-        // `rm -rf FOLDER/*` leaves it behind, with the broker epoch of another cluster.
+        // `rm -rf FOLDER/*` leaves the clean shutdown marker, with the broker epoch of another cluster.
         match disk.remove_file(&path.join(CLEAN_SHUTDOWN)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(storage(error)),
             _ => {}
@@ -273,8 +275,10 @@ impl LogDirectory {
             path: path.to_owned(),
             source,
         };
+
         let meta = Self::read_meta(&*disk, path)?;
         let lock = lock(&*disk, path)?;
+
         let mark = path.join(CLEAN_SHUTDOWN);
         let clean_broker_epoch = match disk.read_to_end(&mark) {
             Ok(bytes) => match serde_json::from_slice::<CleanShutdown>(&bytes) {
@@ -290,24 +294,20 @@ impl LogDirectory {
         };
 
         // As in Kafka, a damaged file is treated as empty.
-        let read_or_reset = |file: &Path, consequence: &str| match read_offsets(
-            &*disk,
-            file,
-            consequence,
-        ) {
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                tracing::warn!(%error, consequence, "a checkpoint file is damaged and treated as empty");
-                Ok(Offsets::new())
+        let read_or_reset = |file: &Path, consequence: &str| {
+            let read = read_offsets(&*disk, file, consequence);
+            match read {
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                    tracing::warn!(%error, consequence, "a checkpoint file is damaged and treated as empty");
+                    Ok(Offsets::new())
+                }
+                other => other.map_err(storage),
             }
-            other => other.map_err(storage),
         };
 
         let file = path.join(HIGH_WATERMARKS);
-        let mut high_watermarks = match read_offsets(
-            &*disk,
-            &file,
-            "high watermarks are determined again",
-        ) {
+        let read = read_offsets(&*disk, &file, "high watermarks are determined again");
+        let mut high_watermarks = match read {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 let reason = "the file is damaged. Restore it, or delete it: high watermarks are then determined again";
                 return Err(LogDirectoryError::Malformed {
@@ -319,6 +319,7 @@ impl LogDirectory {
         };
 
         let had_current_segments = high_watermarks.remove(&current_segments_mark()).is_some();
+
         let files = [RECOVERY_POINTS, LOG_START_OFFSETS].map(|name| path.join(name));
         let copies = match high_watermarks.remove(&checkpoint_copies::mark()) {
             None => Copies::Unmarked,
@@ -338,7 +339,6 @@ impl LogDirectory {
 
         let read_lower = |file: &Path, has_current_copy: bool, consequence: &str| {
             let mut offsets = read_or_reset(file, consequence)?;
-
             if has_current_copy {
                 checkpoint_copies::lower_to_copy(&*disk, file, &mut offsets, consequence)
                     .map_err(storage)?;
@@ -350,6 +350,7 @@ impl LogDirectory {
         let is_marked = copies == Copies::Marked;
         // Release 0.2.0 keeps the mark of the copies, but not this copy. It drops the mark of the segments.
         let has_cleaner_copy = is_marked && had_current_segments;
+
         let modified_ms = |file: &PathBuf| Some(disk.facts(file).ok()??.modified_ms);
         let last_used_ms = [mark, path.join(HIGH_WATERMARKS)]
             .iter()
@@ -540,12 +541,8 @@ impl LogDirectory {
             return Ok((Offset(-1), 0));
         };
 
-        Ok((
-            base_offset,
-            self.disk
-                .facts(&folder.join(name))?
-                .map_or(0, |facts| facts.size_bytes),
-        ))
+        let facts = self.disk.facts(&folder.join(name))?;
+        Ok((base_offset, facts.map_or(0, |facts| facts.size_bytes)))
     }
 
     /// Gives a folder in this directory the name of the partition that it contains. The name is durable after
@@ -571,6 +568,7 @@ impl LogDirectory {
         let path = self.partition_path(partition);
         let is_new = self.disk.facts(&path)?.is_none();
         self.disk.create_directories(&path)?;
+
         self.write_partition_metadata(partition, metadata)
             .inspect_err(|_| {
                 if is_new {
@@ -753,7 +751,8 @@ impl LogDirectory {
             return Ok(());
         }
 
-        // After a crash between the two, the second is not restored. Missing recovery points only cost time.
+        // After a crash between the first two files, the second is not restored. Missing recovery points only cost
+        // time.
         let found = [
             (LOG_START_OFFSETS, &self.log_start_offsets),
             (RECOVERY_POINTS, &self.recovery_points),
@@ -762,7 +761,6 @@ impl LogDirectory {
 
         for (name, offsets) in found {
             let file = self.path.join(name);
-
             if *copies == Copies::Needed && name != CLEANED_ENDS {
                 self.write(&file, &lines(offsets))?;
                 tracing::warn!(path = %file.display(), "restored a checkpoint that a start of Apache Kafka had emptied");
@@ -794,6 +792,7 @@ impl LogDirectory {
         self.protect_checkpoints()?;
         let file = self.path.join(name);
         let entries = lines(pairs(offsets));
+
         // The copy comes first, so that it never brings back an entry that was removed on purpose.
         self.write(&copy_of(&file), &entries)?;
         self.write(&file, &entries)
@@ -914,7 +913,8 @@ pub(crate) fn parse_partition(name: &str) -> Option<TopicPartition> {
     let (topic, partition) = name.rsplit_once('-')?;
     let topic = TopicName::from(topic);
     let index: i32 = partition.parse().ok().filter(|index| *index >= 0)?;
-    (topic.validate().is_ok() && topic.as_str() != "__cluster_metadata").then_some(TopicPartition {
+    let is_partition = topic.validate().is_ok() && topic.as_str() != "__cluster_metadata";
+    is_partition.then_some(TopicPartition {
         topic,
         partition: PartitionIndex(index),
     })

@@ -1,6 +1,6 @@
 //! `partition.move`: names the log directories between which a replica is being moved. It is in the folders of both, so
-//! that a start after a crash can tell an interrupted move from a folder that somebody has copied, and a partition that
-//! has just moved to an offline directory from one whose log is missing.
+//! that a start after a crash can tell an interrupted move from a folder that an operator has copied, and a partition
+//! that has just moved to an offline directory from one whose log is missing.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ pub struct MoveRecord {
     pub topic_id: TopicId,
     /// The directory that holds the replica until the move is complete.
     pub source: DirectoryId,
-    /// The directory that holds it afterwards.
+    /// The directory that holds the replica afterwards.
     pub target: DirectoryId,
 }
 

@@ -38,16 +38,14 @@ impl PartitionMetadata {
     /// two topics are never that close.
     #[must_use]
     pub fn belongs_to(&self, topic_id: TopicId) -> bool {
-        self.topic_id == topic_id || {
-            let found = self.topic_id.to_string();
-            let expected = topic_id.to_string();
-            found
-                .bytes()
-                .zip(expected.bytes())
-                .filter(|(a, b)| a != b)
-                .count()
-                == 1
+        if self.topic_id == topic_id {
+            return true;
         }
+
+        let found = self.topic_id.to_string();
+        let expected = topic_id.to_string();
+        let differences = found.bytes().zip(expected.bytes()).filter(|(a, b)| a != b);
+        differences.count() == 1
     }
 
     fn encode(&self) -> String {
@@ -66,7 +64,7 @@ impl PartitionMetadata {
         text
     }
 
-    /// Returns `None` if the text contains no topic id.
+    /// Parses the file. Returns `None` if the text contains no topic id.
     fn decode(text: &str) -> Option<Self> {
         let value = |name: &str| {
             text.lines()
@@ -133,15 +131,11 @@ pub(crate) fn check_or_write(
             let found = damaged.topic_id;
             tracing::warn!(path = %path.display(), %found, %topic_id, "a topic id is damaged; writing it again");
 
-            write(
-                disk,
-                directory,
-                &PartitionMetadata {
-                    topic_id,
-                    ..damaged
-                },
-            )
-            .map_err(LogError::storage(path))
+            let corrected = PartitionMetadata {
+                topic_id,
+                ..damaged
+            };
+            write(disk, directory, &corrected).map_err(LogError::storage(path))
         }
         Some(PartitionMetadata {
             topic_id: found, ..
@@ -150,15 +144,13 @@ pub(crate) fn check_or_write(
             found,
             expected: topic_id,
         }),
-        None => write(
-            disk,
-            directory,
-            &PartitionMetadata {
+        None => {
+            let metadata = PartitionMetadata {
                 topic_id,
                 placed_by: None,
-            },
-        )
-        .map_err(LogError::storage(directory.join(FILE_NAME))),
+            };
+            write(disk, directory, &metadata).map_err(LogError::storage(directory.join(FILE_NAME)))
+        }
     }
 }
 

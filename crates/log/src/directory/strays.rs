@@ -1,4 +1,4 @@
-//! Logs that were set aside because the metadata does not place them here: `TOPIC-P.<unique>-stray`.
+//! Stray logs, whose folders were renamed because the metadata does not place them here: `TOPIC-P.<unique>-stray`.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,22 +16,22 @@ use crate::recovery::segment_checkpoint;
 /// The suffix of folders that neither Apache Kafka nor an earlier release uses or deletes.
 pub(crate) const STRAY: &str = "stray";
 
-/// A log that was set aside.
+/// A stray log: one that the metadata does not place in its directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StrayPartition {
-    /// The partition that it was. A long topic name may have been cut.
+    /// The partition that the log belonged to. A long topic name may have been cut.
     pub partition: TopicPartition,
-    /// Its folder.
+    /// The folder of the log.
     pub path: PathBuf,
     /// The content of `partition.metadata`.
     pub metadata: PartitionMetadata,
     /// The last epoch in `leader-epoch-checkpoint`, if that can be read and has any.
     pub latest_epoch: Option<LeaderEpoch>,
-    /// The size of its segments.
+    /// The size of the log's segments.
     pub size_bytes: u64,
 }
 
-/// What the names and sizes of the segments in a folder tell.
+/// What the names and sizes of the segments in a folder show.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SegmentFiles {
     /// The size of all segments.
@@ -60,7 +60,7 @@ impl SegmentFiles {
 }
 
 impl LogDirectory {
-    /// Lists the logs that were set aside and name their topic. Blocks.
+    /// Lists the stray logs that name their topic. Blocks.
     ///
     /// # Errors
     /// Returns the disk's error.
@@ -95,10 +95,8 @@ impl LogDirectory {
         }
 
         for folder in self.folders_with_suffix(STRAY)? {
-            match self
-                .disk
-                .remove_file(&folder.path.join(segment_checkpoint::FILE_NAME))
-            {
+            let list = folder.path.join(segment_checkpoint::FILE_NAME);
+            match self.disk.remove_file(&list) {
                 Ok(()) => self.disk.sync_directory(&folder.path)?,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(error),

@@ -53,9 +53,9 @@ pub struct ListedBatch {
     pub position: u64,
     /// The size in bytes.
     pub size_bytes: usize,
-    /// Whether it has records of an aborted transaction. The marker of the transaction does not.
+    /// Whether the batch has records of an aborted transaction. The marker of the transaction does not.
     pub is_aborted: bool,
-    /// Whether it has records for applications: it is no marker, and compaction has not emptied it.
+    /// Whether the batch has records for applications: it is no marker, and compaction has not emptied it.
     pub has_data: bool,
 }
 
@@ -129,9 +129,10 @@ impl LogReader {
                     .marked(|range| self.remote_aborted(&segments, range, waiting))?,
             };
 
+            let size_bytes = batches.iter().map(|batch| batch.size_bytes).sum();
             Ok((
                 LogSlice {
-                    size_bytes: batches.iter().map(|batch| batch.size_bytes).sum(),
+                    size_bytes,
                     ..slice
                 },
                 batches,
@@ -157,12 +158,17 @@ fn list(
         && segments
             .iter()
             .any(|segment| segment.has_aborted_since(query.offset));
+
     let end = slice.position + slice.size_bytes as u64;
     let mut listed = Vec::new();
     let mut add = |batch: &BatchPosition| {
         let fits = batch.position + batch.size_bytes() as u64 <= end;
-        listed.extend(fits.then(|| ListedBatch::from(batch)));
-        fits && query.missing_after(&listed) > 0
+        if !fits {
+            return false;
+        }
+
+        listed.push(ListedBatch::from(batch));
+        query.missing_after(&listed) > 0
     };
 
     // The positions in memory do not name the producers.
@@ -192,6 +198,7 @@ fn walk(
     let end = slice.position + slice.size_bytes as u64;
     let mut walk =
         BatchWalk::new(Arc::clone(&slice.file), slice.position, end, LOOKUP_BYTES).waiting(waiting);
+
     while let Some(header) = walk.header()? {
         if has_aborted && header.is_transactional() && !header.is_control() {
             transactional.push((listed.len(), ProducerId(header.producer_id)));

@@ -14,10 +14,10 @@ use crate::producers::budget::{
 use crate::producers::state::{ProducerEntry, ProducerStateError, ProducerStates};
 use crate::producers::transaction_verification::precedes;
 
-/// A producer's entry, its place in a map whose nodes are half full, and what the allocator adds.
+/// The memory for a producer: its entry, its place in a map whose nodes are half full, and what the allocator adds.
 const PRODUCER_BYTES: usize = 256;
 const _: () = assert!(size_of::<ProducerEntry>() <= 192);
-/// An open transaction, a verification or a refusal, in a map whose nodes are half full.
+/// The memory for an open transaction, a verification or a refusal, in a map whose nodes are half full.
 const NOTE_BYTES: usize = 64;
 /// How long after a refused batch the later ones of its producer may arrive: twice the default `request.timeout.ms`.
 const IN_FLIGHT_MAX_MS: u64 = 60_000;
@@ -47,9 +47,9 @@ fn is_recent(refused_ms: i64, now_ms: i64) -> bool {
 /// Where the batches come from that a log cannot refuse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Batches {
-    /// The leader has just appended them.
+    /// The leader has just appended the batches.
     Current,
-    /// They were appended at an unknown time.
+    /// The batches were appended at an unknown time.
     Past,
 }
 
@@ -58,8 +58,8 @@ enum Batches {
 pub(crate) struct ProducerAccount {
     budget: Arc<ProducerBudget>,
     counted_bytes: usize,
-    /// Any sequence is accepted from an unknown producer. Without these, a batch could pass the refused one before it,
-    /// which would then be out of order for good.
+    /// The refused batches, by producer. Any sequence is accepted from an unknown producer. Without these, a batch
+    /// could pass the refused one before it, which would then be out of order for good.
     refusals: BTreeMap<ProducerId, Refusal>,
     /// When a batch was last refused without room for its [`Refusal`].
     unnoted_refusal_ms: Option<i64>,
@@ -68,7 +68,7 @@ pub(crate) struct ProducerAccount {
     /// The last offset of the batches that were replayed or caught up on, whose producers have been idle for an
     /// unknown time.
     last_past_offset: Option<Offset>,
-    /// The latest time that the log was told, for the replay after a truncation.
+    /// The latest time that the log was given, for the replay after a truncation.
     now_ms: i64,
 }
 
@@ -134,15 +134,12 @@ impl ProducerAccount {
             }
 
             if earlier.is_some() || self.budget.has_room_for_refusals() {
-                let epoch = ProducerEpoch(header.producer_epoch);
-                self.refusals.insert(
-                    producer_id,
-                    Refusal {
-                        epoch,
-                        sequence,
-                        at_ms: now_ms,
-                    },
-                );
+                let refusal = Refusal {
+                    epoch: ProducerEpoch(header.producer_epoch),
+                    sequence,
+                    at_ms: now_ms,
+                };
+                self.refusals.insert(producer_id, refusal);
             } else {
                 self.unnoted_refusal_ms = Some(now_ms);
             }
@@ -178,6 +175,7 @@ impl ProducerAccount {
         }
     }
 
+    /// Forgets producers if the budget requires it: of past batches first those that look idle, then the earliest ones.
     fn limit(&mut self, producers: &mut ProducerStates, batches: Batches) {
         self.count(producers, 0);
 
@@ -218,7 +216,7 @@ fn next_review(producers: usize) -> usize {
     producers + producers / 4 + LATEST_KEPT
 }
 
-/// A producer that a log could forget. Those without a batch that they could retry sort first.
+/// A producer that a log could forget. Producers without a batch that they could retry sort first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Candidate {
     last_offset: Option<Offset>,
@@ -233,18 +231,19 @@ fn earliest_first(producers: &ProducerStates) -> Vec<Candidate> {
         last_timestamp: entry.last_timestamp,
         producer_id,
     };
+
     let mut candidates: Vec<_> = producers
         .entries()
         .filter(|(_, entry)| entry.transaction_start.is_none())
         .map(candidate)
         .collect();
+
     candidates.sort_unstable();
     candidates.truncate(candidates.len().saturating_sub(LATEST_KEPT));
-
     candidates
 }
 
-/// Returns the producers that seem to have stopped retrying. A batch behind a recent one is recent, whatever its
+/// Returns the producers that seem to have stopped retrying. A batch after a recent one is recent, whatever its
 /// timestamp.
 fn idle_by_timestamps(earliest: &[Candidate], now_ms: i64) -> Vec<ProducerId> {
     let is_old =
@@ -300,10 +299,8 @@ impl PartitionLog {
     pub(crate) fn limit_marked_producer(&mut self, producer_id: ProducerId) {
         self.count_producers();
 
-        if let Some(account) = self
-            .account
-            .as_ref()
-            .filter(|account| account.budget.is_exceeded())
+        if let Some(account) = &self.account
+            && account.budget.is_exceeded()
         {
             account.budget.expired.add(1);
             self.producers.set(producer_id, None);
@@ -311,7 +308,7 @@ impl PartitionLog {
     }
 
     /// Keeps a follower within the budget. To be called after [`Self::append_as_follower`]. `start` is the offset of
-    /// the first new batch. Those below the leader's `high_watermark` were committed without this replica, and so
+    /// the first new batch. Batches below the leader's `high_watermark` were committed without this replica, and so
     /// may be of any age.
     pub fn limit_followed_producers(&mut self, start: Offset, high_watermark: Offset, now_ms: i64) {
         let is_catching_up = start < high_watermark;
@@ -320,19 +317,16 @@ impl PartitionLog {
             account.now_ms = now_ms;
 
             if is_catching_up {
-                account.last_past_offset = Some(Offset(
-                    self.reader.log_end_offset().min(high_watermark).0 - 1,
-                ));
+                let past_end = self.reader.log_end_offset().min(high_watermark);
+                account.last_past_offset = Some(Offset(past_end.0 - 1));
             }
 
-            account.limit(
-                &mut self.producers,
-                if is_catching_up {
-                    Batches::Past
-                } else {
-                    Batches::Current
-                },
-            );
+            let batches = if is_catching_up {
+                Batches::Past
+            } else {
+                Batches::Current
+            };
+            account.limit(&mut self.producers, batches);
         }
     }
 
@@ -367,12 +361,11 @@ impl PartitionLog {
     /// [`ProducerBudget::rounds_to_expire`].
     pub fn expire_producers_early(&mut self, rounds: u16) {
         let Some(account) = &self.account else { return };
+
         let before = self.producers.entries().len();
         self.producers.expire_idle(rounds);
-        account
-            .budget
-            .expired
-            .add(before - self.producers.entries().len());
+        let expired = before - self.producers.entries().len();
+        account.budget.expired.add(expired);
         self.count_producers();
     }
 }

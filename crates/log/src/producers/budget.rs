@@ -21,9 +21,10 @@ use std::time::Duration;
 pub(crate) const RETRY_MAX_MS: i64 = 300_000;
 /// The number of rounds that a producer must have been idle for. The first one may come just after its batch.
 pub(crate) const RETRY_MAX_ROUNDS: u16 = 31;
-/// The same for a producer whose last batch was replayed or caught up on, and is older than that by its timestamp. The
-/// timestamp may be that of an event, so the producer gets more than the default `request.timeout.ms` of librdkafka,
-/// which is twice Java's. New producers wait meanwhile, but for less than Java's `delivery.timeout.ms`.
+/// Like [`RETRY_MAX_ROUNDS`], for a producer whose last batch was replayed or caught up on, and is older than that by
+/// its timestamp. The timestamp may be that of an event, so the producer gets more than the default
+/// `request.timeout.ms` of librdkafka, which is twice Java's. New producers wait meanwhile, but for less than Java's
+/// `delivery.timeout.ms`.
 pub(crate) const PAST_RETRY_MAX_ROUNDS: u16 = 8;
 /// The time between two warnings about the same measure.
 const WARNING_INTERVAL_MS: u64 = 60_000;
@@ -54,12 +55,18 @@ impl Measure {
         self.count.load(Ordering::Relaxed) > 0 || self.warned_ms.load(Ordering::Relaxed) != 0
     }
 
-    /// Returns the count if a warning is due, and starts it anew.
+    /// Returns the count if a warning is due, and resets it.
     fn take_if_due(&self, now_ms: i64) -> Option<usize> {
         let is_due = now_ms.abs_diff(self.warned_ms.load(Ordering::Relaxed)) >= WARNING_INTERVAL_MS;
-        let count = is_due
-            .then(|| self.count.swap(0, Ordering::Relaxed))
-            .filter(|count| *count > 0)?;
+        if !is_due {
+            return None;
+        }
+
+        let count = self.count.swap(0, Ordering::Relaxed);
+        if count == 0 {
+            return None;
+        }
+
         self.warned_ms.store(now_ms, Ordering::Relaxed);
         Some(count)
     }
@@ -116,7 +123,8 @@ impl ProducerBudget {
         self.bytes_above(2) > 0
     }
 
-    /// Whether a producer may have been forgotten for lack of memory. The use tells of the time before the start.
+    /// Whether a producer may have been forgotten for lack of memory. The memory in use hints at the time before the
+    /// start.
     pub(crate) fn may_have_forgotten(&self) -> bool {
         self.expired.was_taken() || self.dropped.was_taken() || self.needs_rounds()
     }

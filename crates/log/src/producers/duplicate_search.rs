@@ -16,11 +16,11 @@ use crate::partition_log::PartitionLog;
 use crate::producers::state::BATCHES_REMEMBERED;
 use crate::segment::batch_walk::SWEEP_BYTES;
 
-/// The search ends once it has passed so many bytes, because appends wait for it.
+/// The search ends once it has passed this many bytes, because appends wait for it.
 const SEARCHED_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// The number of offsets in the first step back. Each further step is twice as long.
 const FIRST_STEP: i64 = 16;
-/// A step is read to its end, however large its records turn out to be.
+/// The most offsets in one step. A step is read to its end, however large its records turn out to be.
 const STEP_MAX: i64 = 16 * 1024;
 /// The memory for the records of each of two batches that are compared.
 const COMPARED_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -37,6 +37,7 @@ impl PartitionLog {
         if !batch.header.is_transactional() || offset >= end {
             return true;
         }
+
         let Ok(slice) = self.reader.read(offset, 1, end, true, Waiting::ForDisk) else {
             return false;
         };
@@ -56,7 +57,6 @@ impl PartitionLog {
         let mut left = BATCHES_REMEMBERED - 1;
         for segment in self.reader.segments.load().iter().rev() {
             end = end.min(segment.next_offset());
-
             while end > segment.base_offset() && left > 0 && searched_bytes < SEARCHED_BYTES_MAX {
                 let start = Offset(end.0.saturating_sub(step)).max(segment.base_offset());
                 let mut own = Vec::new();
@@ -66,23 +66,26 @@ impl PartitionLog {
                 searched_bytes += segment.for_each_header(start..end, |it| {
                     let is_own = (it.producer_id, it.producer_epoch)
                         == (header.producer_id, header.producer_epoch);
-                    own.extend((is_own && !it.is_control()).then_some(*it));
+                    if is_own && !it.is_control() {
+                        own.push(*it);
+                    }
                 })?;
 
                 for stored in own.into_iter().rev().take(left) {
                     if (stored.base_sequence, stored.last_sequence())
                         == (header.base_sequence, header.last_sequence())
                     {
-                        return Ok(self
+                        let may_repeat = self
                             .producers
-                            .may_repeat(header, Offset(stored.base_offset))
-                            .then_some(stored));
+                            .may_repeat(header, Offset(stored.base_offset));
+                        return Ok(may_repeat.then_some(stored));
                     }
 
                     left -= 1;
                 }
 
-                (end, step) = (start, STEP_MAX.min(2 * (end.0 - start.0)));
+                step = STEP_MAX.min(2 * (end.0 - start.0));
+                end = start;
             }
         }
 

@@ -23,7 +23,7 @@ use crate::segment::transaction_index::AbortedTransaction;
 /// The restored state.
 pub(crate) struct RestoredState {
     pub(crate) producers: ProducerStates,
-    /// The offset of the snapshot that it is based on.
+    /// The offset of the snapshot that the state is based on.
     pub(crate) snapshot: Option<Offset>,
     /// Whether files were created or removed.
     pub(crate) names_changed: bool,
@@ -32,7 +32,7 @@ pub(crate) struct RestoredState {
 /// The snapshots in a log's folder.
 struct Snapshots<'a> {
     folder: &'a Folder,
-    /// In ascending order.
+    /// The offsets of the snapshots, in ascending order.
     offsets: Vec<Offset>,
     names_changed: bool,
 }
@@ -46,17 +46,14 @@ impl<'a> Snapshots<'a> {
         })
     }
 
-    /// Removes all others.
+    /// Removes the snapshots for which `is_kept` is false.
     fn keep(&mut self, is_kept: impl Fn(Offset) -> bool) -> io::Result<()> {
-        for offset in self
-            .offsets
-            .iter()
-            .copied()
-            .filter(|offset| !is_kept(*offset))
-        {
-            self.folder
-                .remove_if_there(&self.folder.file(offset, "snapshot"))?;
-            self.names_changed = true;
+        for &offset in &self.offsets {
+            if !is_kept(offset) {
+                self.folder
+                    .remove_if_there(&self.folder.file(offset, "snapshot"))?;
+                self.names_changed = true;
+            }
         }
 
         self.offsets.retain(|offset| is_kept(*offset));
@@ -98,7 +95,7 @@ impl<'a> Snapshots<'a> {
 }
 
 /// Restores the state of the producers at `end`, which is the end of the last of `segments`. Removes the snapshots that
-/// neither begin a segment nor tell the state. The batches also name the producers that have expired early, so
+/// neither begin a segment nor hold the state. The batches also name the producers that have expired early, so
 /// `account` limits how many of them are kept.
 pub(crate) fn restore(
     folder: &Folder,
@@ -115,11 +112,11 @@ pub(crate) fn restore(
         || !snapshots.offsets.is_empty()
         || segments.iter().any(|segment| segment.lacks_transactions());
 
-    // The batches after an earlier one are incomplete, and those before a later one no longer exist.
+    // The batches after an earlier snapshot are incomplete, and those before a later one no longer exist.
     snapshots.keep(|offset| (first..=end).contains(&offset))?;
-
     let newest = snapshots.newest(end)?;
     let snapshot = newest.as_ref().map(|(offset, _)| *offset);
+
     let begins_segment = |offset: Offset| {
         segments
             .binary_search_by_key(&offset, |segment| segment.base_offset())
@@ -132,7 +129,6 @@ pub(crate) fn restore(
     }
 
     let (from, mut producers) = newest.unwrap_or((first, ProducerStates::default()));
-
     if is_needed {
         for segment in segments {
             if segment.base_offset() > from {
@@ -191,18 +187,16 @@ fn rebuild_indexes(
 ) -> io::Result<()> {
     let mut from = segments[0].base_offset();
     let mut producers = ProducerStates::default();
-    for (at, segment) in segments
+    let earlier = segments
         .iter()
-        .enumerate()
-        .take_while(|(_, segment)| segment.base_offset() < end)
-    {
+        .take_while(|segment| segment.base_offset() < end);
+    for (at, segment) in earlier.enumerate() {
         if !segment.lacks_transactions() {
             continue;
         }
 
-        if let Some((offset, states)) = snapshots
-            .newest(segment.base_offset())?
-            .filter(|(offset, _)| *offset >= from)
+        if let Some((offset, states)) = snapshots.newest(segment.base_offset())?
+            && offset >= from
         {
             from = offset;
             producers = states;

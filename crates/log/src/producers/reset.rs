@@ -33,11 +33,8 @@ pub(crate) fn abort_markers(producers: &ProducerStates, now_ms: i64) -> Vec<Byte
 pub(crate) fn placed(batches: &[Bytes], first: Offset, epoch: LeaderEpoch) -> Vec<u8> {
     let mut bytes = Vec::new();
     for (offset, batch) in (first.0..).zip(batches) {
-        bytes.extend(
-            BatchHeader::decode(batch)
-                .expect("built by this broker")
-                .patched_prefix(offset, epoch.0),
-        );
+        let header = BatchHeader::decode(batch).expect("built by this broker");
+        bytes.extend(header.patched_prefix(offset, epoch.0));
         bytes.extend(&batch[BatchHeader::PREFIX_BYTES..]);
     }
 
@@ -59,7 +56,8 @@ impl LogReader {
 }
 
 impl PartitionLog {
-    /// Whether it knows a producer whose last record lies before `offset`. A reset from there on forgets all of these.
+    /// Whether the log knows a producer whose last record lies before `offset`. A reset from there on forgets all of
+    /// these.
     #[must_use]
     pub fn knows_producer_before(&self, offset: Offset) -> bool {
         self.producers.entries().any(|(_, producer)| {
@@ -69,7 +67,7 @@ impl PartitionLog {
         })
     }
 
-    /// Whether it knows any producer.
+    /// Whether the log knows any producer.
     #[must_use]
     pub fn knows_producers(&self) -> bool {
         self.producers.entries().len() > 0
@@ -82,16 +80,12 @@ impl PartitionLog {
             |it: &ProducerEntry| it.last().is_some_and(|batch| batch.last_offset < offset);
         let is_later =
             |it: &ProducerEntry| it.last().is_some_and(|batch| batch.last_offset >= offset);
-        let has_open_copy = self
-            .producers
-            .first_open_transaction()
-            .is_some_and(|start| start < offset);
-        if has_open_copy
-            || !self
-                .producers
-                .entries()
-                .any(|(_, producer)| is_later(producer))
-        {
+
+        let first_open = self.producers.first_open_transaction();
+        if first_open.is_some_and(|start| start < offset) {
+            return false;
+        }
+        if !self.producers.entries().any(|(_, it)| is_later(it)) {
             return false;
         }
 
@@ -101,10 +95,9 @@ impl PartitionLog {
             .filter(|(_, it)| is_earlier(it))
             .map(|(id, _)| id)
             .collect();
-
-        earlier
-            .into_iter()
-            .for_each(|id| self.producers.set(id, None));
+        for id in earlier {
+            self.producers.set(id, None);
+        }
         self.count_producers();
 
         true
@@ -139,11 +132,9 @@ impl PartitionLog {
     ) -> Result<usize, FollowError> {
         let mut batches = abort_markers(&self.producers, now_ms);
         batches.push(encode_producer_reset(now_ms));
-        self.append_as_follower(
-            &placed(&batches, self.reader.log_end_offset(), epoch).into(),
-            epoch,
-            now_ms,
-        )?;
+
+        let bytes = placed(&batches, self.reader.log_end_offset(), epoch);
+        self.append_as_follower(&bytes.into(), epoch, now_ms)?;
 
         Ok(batches.len() - 1)
     }

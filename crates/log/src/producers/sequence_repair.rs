@@ -2,7 +2,7 @@
 //! offsets of a transaction. Kafka's cleaner gives up on a partition once it has to remove a part of such a batch.
 //!
 //! A log is repaired before it is opened, and a follower repairs what it copies. Batches keep their sizes, so indexes
-//! stay valid. Nobody checks the sequences of these batches, so replicas may differ in them.
+//! stay valid. The sequences of these batches are never checked, so replicas may differ in them.
 
 use std::borrow::Cow;
 use std::io::{self, IoSlice};
@@ -54,12 +54,12 @@ pub(crate) fn repair_fetched<'a>(
 /// # Errors
 /// Returns the error of a failing disk. If only space is lacking or one file is at fault, the next start tries again.
 pub(crate) fn repair_log(topic_partition: &TopicPartition, folder: &Folder) -> io::Result<()> {
-    if topic_partition.topic.as_str() != CONSUMER_OFFSETS
-        || folder
-            .disk
-            .facts(&folder.path.join(REPAIRED_FILE))?
-            .is_some()
-    {
+    if topic_partition.topic.as_str() != CONSUMER_OFFSETS {
+        return Ok(());
+    }
+
+    let mark = folder.path.join(REPAIRED_FILE);
+    if folder.disk.facts(&mark)?.is_some() {
         return Ok(());
     }
 
@@ -73,11 +73,7 @@ pub(crate) fn repair_log(topic_partition: &TopicPartition, folder: &Folder) -> i
         folder.sync()?;
     }
 
-    match repaired.and_then(|()| {
-        folder
-            .disk
-            .open(&folder.path.join(REPAIRED_FILE), OpenMode::CreateOrOpen)
-    }) {
+    match repaired.and_then(|()| folder.disk.open(&mark, OpenMode::CreateOrOpen)) {
         Err(error) if Fault::of(&error) != Fault::Disk => {
             tracing::warn!(
                 %topic_partition,
@@ -103,9 +99,9 @@ fn repair_segment(folder: &Folder, base_offset: Offset) -> io::Result<()> {
     }
 
     let copy = folder.disk.open(&copy_path, OpenMode::CreateNew)?;
-    if let Err(error) =
-        write_repaired(&file, &*copy).and_then(|()| folder.disk.rename(&copy_path, &path))
-    {
+    let replaced =
+        write_repaired(&file, &*copy).and_then(|()| folder.disk.rename(&copy_path, &path));
+    if let Err(error) = replaced {
         folder.remove_if_there(&copy_path)?;
         return Err(error);
     }
@@ -138,18 +134,15 @@ fn write_repaired(file: &Arc<dyn DiskFile>, copy: &dyn DiskFile) -> io::Result<(
         {
             let start = bytes.len();
             bytes.extend_from_slice(walk.batch(&header)?.ok_or(io::ErrorKind::UnexpectedEof)?);
-
             if lacks_sequence(&header) {
                 repair_batch(&mut bytes[start..]);
             }
-
             walk.advance(&header);
         }
 
         if bytes.is_empty() {
             bytes = file.read_region(position, SWEEP_BYTES)?;
         }
-
         if bytes.is_empty() {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }

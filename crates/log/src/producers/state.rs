@@ -26,7 +26,7 @@ pub enum ProducerStateError {
     InvalidEpoch {
         /// The producer.
         producer_id: ProducerId,
-        /// The epoch it sent.
+        /// The epoch that the producer sent.
         sent: ProducerEpoch,
         /// The current epoch.
         current: ProducerEpoch,
@@ -99,15 +99,15 @@ impl BatchMetadata {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ProducerEntry {
     pub(crate) epoch: ProducerEpoch,
-    /// Oldest first; unused slots are at the end. Stored inline because every append of an idempotent producer
-    /// accesses it.
+    /// The last batches, oldest first; unused slots are at the end. Stored inline because every append of an idempotent
+    /// producer accesses it.
     batches: [Option<BatchMetadata>; BATCHES_REMEMBERED],
     pub(crate) last_timestamp: i64,
-    /// The epoch of the coordinator that ended its last transaction, or -1.
+    /// The epoch of the coordinator that ended the producer's last transaction, or -1.
     pub(crate) coordinator_epoch: i32,
-    /// The first offset of its open transaction.
+    /// The first offset of the producer's open transaction.
     pub(crate) transaction_start: Option<Offset>,
-    /// The number of rounds since its last batch or marker. Only a node with a memory limit counts them.
+    /// The number of rounds since the producer's last batch or marker. Only a node with a memory limit counts them.
     idle_rounds: u16,
 }
 
@@ -141,7 +141,7 @@ impl ProducerEntry {
         }
     }
 
-    /// A new epoch begins with sequence 0.
+    /// Sets the epoch. A new one begins with sequence 0.
     fn set_epoch(&mut self, epoch: ProducerEpoch) {
         if self.epoch != epoch {
             self.epoch = epoch;
@@ -157,38 +157,39 @@ pub struct ProducerState {
     pub producer_id: ProducerId,
     /// The current epoch.
     pub producer_epoch: ProducerEpoch,
-    /// The sequence of its last record, or -1 if there is none in this epoch.
+    /// The sequence of the producer's last record, or -1 if there is none in this epoch.
     pub last_sequence: i32,
-    /// The timestamp of its last batch in milliseconds, or -1 if there is none.
+    /// The timestamp of the producer's last batch in milliseconds, or -1 if there is none.
     pub last_timestamp: i64,
-    /// The epoch of the coordinator that ended its last transaction, or -1.
+    /// The epoch of the coordinator that ended the producer's last transaction, or -1.
     pub coordinator_epoch: i32,
-    /// The first offset of its open transaction.
+    /// The first offset of the producer's open transaction.
     pub transaction_start: Option<Offset>,
 }
 
 /// The last batch of a producer. Compaction keeps it, because it tells the next start what to expect from the producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LastBatch {
-    /// The last offset of its last data.
+    /// The last offset of the producer's last batch with data.
     Data(Offset),
-    /// It has sent nothing since its last transaction was ended with a marker of this epoch.
+    /// The producer has sent nothing since its last transaction was ended with a marker of this epoch.
     Marker(ProducerEpoch),
 }
 
 /// The effects of a batch on the state of its producer.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Update {
-    /// The state before it.
+    /// The state before the batch.
     pub(crate) before: Option<ProducerEntry>,
-    /// The transaction that it has aborted.
+    /// The transaction that the batch has aborted.
     pub(crate) aborted: Option<AbortedTransaction>,
 }
 
 /// The producers of one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ProducerStates {
-    /// Boxed because the nodes of a map are half empty, and its first one has room for eleven entries.
+    /// The entries by producer. Boxed because the nodes of a map are half empty, and its first one has room for eleven
+    /// entries.
     producers: BTreeMap<ProducerId, Box<ProducerEntry>>,
     /// The producers with an open transaction, by its first offset. Most partitions never have any.
     #[expect(
@@ -201,9 +202,11 @@ pub(crate) struct ProducerStates {
 impl ProducerStates {
     /// Returns the remembered batch with the same sequences, which its producer has sent again.
     pub(crate) fn duplicate_of(&self, header: &BatchHeader) -> Option<BatchMetadata> {
-        let entry = self
-            .in_epoch_of(header)
-            .filter(|_| header.base_sequence >= 0)?;
+        let entry = self.in_epoch_of(header)?;
+        if header.base_sequence < 0 {
+            return None;
+        }
+
         let first = header.base_sequence;
         let last = header.last_sequence();
         let is_same =
@@ -295,7 +298,7 @@ impl ProducerStates {
         Ok(())
     }
 
-    /// Whether only a marker tells of the producer in the epoch of the batch.
+    /// Whether the producer is only known from a marker in the epoch of the batch.
     pub(crate) fn has_only_marker(&self, header: &BatchHeader) -> bool {
         self.in_epoch_of(header)
             .is_some_and(|entry| entry.last().is_none())
@@ -368,16 +371,14 @@ impl ProducerStates {
 
         if header.is_control() {
             entry.set_epoch(epoch);
-
             let first_offset = entry.transaction_start.take();
-
             if let Some(marker) = marker {
                 entry.coordinator_epoch = marker.coordinator_epoch;
             }
 
             // Compaction removes the record of a marker after all records of its transaction.
-            if let Some(first_offset) =
-                first_offset.filter(|_| marker.is_some_and(|marker| !marker.is_commit))
+            if let Some(first_offset) = first_offset
+                && marker.is_some_and(|marker| !marker.is_commit)
             {
                 let next_open = self
                     .open_transactions()
@@ -392,7 +393,6 @@ impl ProducerStates {
             }
         } else {
             entry.set_epoch(epoch);
-
             entry.push(BatchMetadata {
                 // A coordinator's batch is checked without a sequence, but followers and the next start find 0 in it.
                 last_sequence: if header.base_sequence < 0 {
@@ -435,8 +435,12 @@ impl ProducerStates {
 
         if before != after {
             let mut open = self.open_transactions.take().unwrap_or_default();
-            before.and_then(|start| open.remove(&start));
-            after.and_then(|start| open.insert(start, producer_id));
+            if let Some(start) = before {
+                open.remove(&start);
+            }
+            if let Some(start) = after {
+                open.insert(start, producer_id);
+            }
             self.open_transactions = Some(open).filter(|open| !open.is_empty());
         }
     }
@@ -457,24 +461,21 @@ impl ProducerStates {
         });
     }
 
-    /// Counts a round for each producer without an open transaction, and tells `see` for how many it has been idle.
+    /// Counts a round for each producer without an open transaction, and calls `see` with the number of rounds for
+    /// which it has been idle.
     pub(crate) fn count_idle_round(&mut self, mut see: impl FnMut(u16)) {
-        for entry in self
-            .producers
-            .values_mut()
-            .filter(|entry| entry.transaction_start.is_none())
-        {
-            entry.idle_rounds = entry.idle_rounds.saturating_add(1);
-            see(entry.idle_rounds);
+        for entry in self.producers.values_mut() {
+            if entry.transaction_start.is_none() {
+                entry.idle_rounds = entry.idle_rounds.saturating_add(1);
+                see(entry.idle_rounds);
+            }
         }
     }
 
     /// Lets a producer that has been idle for at least `from` rounds count as idle for at least `to`.
     pub(crate) fn raise_idle_rounds(&mut self, producer_id: ProducerId, from: u16, to: u16) {
-        if let Some(entry) = self
-            .producers
-            .get_mut(&producer_id)
-            .filter(|entry| entry.idle_rounds >= from)
+        if let Some(entry) = self.producers.get_mut(&producer_id)
+            && entry.idle_rounds >= from
         {
             entry.idle_rounds = entry.idle_rounds.max(to);
         }
@@ -551,12 +552,9 @@ impl ProducerStates {
 
     /// Returns the last batch of each producer.
     pub(crate) fn last_batches(&self) -> BTreeMap<ProducerId, LastBatch> {
-        let last = |entry: &ProducerEntry| {
-            entry
-                .last()
-                .map_or(LastBatch::Marker(entry.epoch), |batch| {
-                    LastBatch::Data(batch.last_offset)
-                })
+        let last = |entry: &ProducerEntry| match entry.last() {
+            Some(batch) => LastBatch::Data(batch.last_offset),
+            None => LastBatch::Marker(entry.epoch),
         };
 
         self.entries()

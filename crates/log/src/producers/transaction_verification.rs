@@ -18,7 +18,7 @@ pub(crate) const REFUSED: u32 = 0;
 #[derive(Clone, Copy, Debug)]
 struct VerificationStateEntry {
     number: u32,
-    /// When a batch last began or joined it.
+    /// When a batch last began or joined the verification.
     asked_ms: i64,
     epoch: ProducerEpoch,
     /// The lowest sequence that the producer has sent meanwhile. The transaction must begin with it.
@@ -49,12 +49,12 @@ impl VerificationStates {
     pub(crate) fn begin(&mut self, header: &BatchHeader, bumps_epochs: bool, now_ms: i64) -> u32 {
         let epoch = ProducerEpoch(header.producer_epoch);
         let sequence = header.base_sequence;
+
         let VerificationEntries { open, count } = &mut **self.0.get_or_insert_default();
         let verification = open
             .entry(ProducerId(header.producer_id))
             .or_insert_with(|| {
                 *count = count.checked_add(1).unwrap_or(REFUSED + 1);
-
                 VerificationStateEntry {
                     number: *count,
                     asked_ms: now_ms,

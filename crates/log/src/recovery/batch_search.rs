@@ -89,9 +89,9 @@ impl BatchSearch {
     /// Returns the next valid batch, whose offsets are above those of the one before.
     pub(crate) fn next_batch(&mut self) -> io::Result<Option<FoundBatch>> {
         while self.position + BatchHeader::SIZE_BYTES as u64 <= self.end {
-            // The number of positions at which a header is complete in the chunk.
             let at = usize::try_from(self.position.saturating_sub(self.chunk_start))
                 .unwrap_or(usize::MAX);
+            // The number of positions at which a header is complete in the chunk.
             let starts = (self.chunk.len() + 1).saturating_sub(BatchHeader::SIZE_BYTES);
             if self.position < self.chunk_start || at >= starts {
                 let wanted = CHUNK_BYTES
@@ -106,6 +106,7 @@ impl BatchSearch {
                 continue;
             }
 
+            // Only a position with the magic byte in its place is a candidate.
             let mut magics = self.chunk[at + MAGIC_POSITION..starts + MAGIC_POSITION].iter();
             let Some(skipped) = magics.position(|byte| *byte == MAGIC) else {
                 self.position = self.chunk_start + starts as u64;
@@ -139,11 +140,10 @@ impl BatchSearch {
         }
 
         let Some(left) = self.budget.checked_sub(size as u64) else {
-            // Give up.
+            // The budget is used up, so the search ends.
             self.end = self.position;
             return Ok(None);
         };
-
         self.budget = left;
 
         let is_right = match self.chunk.get(at..at + size) {

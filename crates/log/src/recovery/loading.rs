@@ -40,10 +40,10 @@ use crate::set_aside::damaged_tails;
 /// A loaded log, ready for appends.
 #[derive(Debug)]
 pub(crate) struct LoadedLog {
-    /// In ascending order. The last one is active.
+    /// The segments in ascending order. The last one is active.
     pub(crate) segments: Vec<Arc<Segment>>,
     pub(crate) epochs: LeaderEpochs,
-    /// The epoch that their file had for the last record.
+    /// The epoch that the file of the epochs had for the last record.
     pub(crate) stored_last_epoch: Option<LeaderEpoch>,
     pub(crate) producers: ProducerStates,
     pub(crate) log_start_offset: Offset,
@@ -59,7 +59,7 @@ pub(crate) struct LoadedLog {
     pub(crate) damage: KnownDamage,
     /// Whether the damage differs from that in its file.
     pub(crate) has_new_damage: bool,
-    /// Whether `segment-checkpoint` has to be written anew.
+    /// Whether `segment-checkpoint` has to be written again.
     pub(crate) has_stale_segments: bool,
 }
 
@@ -71,6 +71,7 @@ pub(crate) fn load(
     mut account: Option<&mut ProducerAccount>,
 ) -> io::Result<LoadedLog> {
     let stored_damage = KnownDamage::read(folder)?;
+    let holes_end = stored_damage.holes().map(|hole| hole.offsets.end).max();
     let mut loading = LogLoader {
         folder,
         options,
@@ -86,11 +87,7 @@ pub(crate) fn load(
             Vec::new()
         },
         emptied: Vec::new(),
-        known_holes_end: stored_damage
-            .holes()
-            .map(|hole| hole.offsets.end)
-            .max()
-            .unwrap_or(Offset(0)),
+        known_holes_end: holes_end.unwrap_or(Offset(0)),
         damage: stored_damage.clone(),
     };
 
@@ -101,15 +98,13 @@ pub(crate) fn load(
     let mut created = false;
 
     let start = loading.stored_start(&segments)?;
-    if segments
-        .last()
-        .is_none_or(|last| last.next_offset() < start)
-    {
+    let last_end = segments.last().map(|last| last.next_offset());
+    if last_end.is_none_or(|end| end < start) {
         // The log is empty, or ends before the first readable offset. Start at that offset.
         for segment in segments.drain(..) {
             // These records count as deleted, but the checkpoint may be what is damaged.
-            if let Some(kept) = damaged_tails::rename_segment(folder, segment.base_offset())? {
-                kept.report(&options.topic_partition);
+            if let Some(tail) = damaged_tails::rename_segment(folder, segment.base_offset())? {
+                tail.report(&options.topic_partition);
             }
             loading.remove_segment(segment.base_offset())?;
         }
@@ -137,10 +132,10 @@ pub(crate) fn load(
         segments[0].base_offset().max(start)
     };
     let log_end_offset = segments[segments.len() - 1].next_offset();
+
     let mut epochs = loading.read_epochs()?;
     let stored_last_epoch = epochs.at(log_end_offset.plus(-1));
     loading.complete_epochs(&mut epochs, &segments, log_start_offset..log_end_offset)?;
-
     if created && !epochs.is_empty() {
         epochs.clear()?;
     }
@@ -161,15 +156,14 @@ pub(crate) fn load(
 
     // The next start trusts these again, also after a power loss.
     let (_, sealed) = segments.split_last().expect("there is one at least");
-    for segment in sealed
-        .iter()
-        .filter(|segment| loading.repaired.contains(&segment.base_offset()))
-    {
-        files_of_sealed(folder, segment)?
-            .iter()
-            .try_for_each(|file| file.sync())?;
-        segment.set_durable();
-        loading.removed = true;
+    for segment in sealed {
+        if loading.repaired.contains(&segment.base_offset()) {
+            for file in &files_of_sealed(folder, segment)? {
+                file.sync()?;
+            }
+            segment.set_durable();
+            loading.removed = true;
+        }
     }
 
     let mut producers = restored.producers;
@@ -180,7 +174,6 @@ pub(crate) fn load(
     }
 
     loading.removed |= restored.names_changed;
-
     if loading.removed {
         folder.sync()?;
     }
@@ -190,7 +183,6 @@ pub(crate) fn load(
         .synced
         .first()
         .is_some_and(|first| first.base_offset == segments[0].base_offset());
-
     let lists_beyond_end = loading
         .synced
         .last()
@@ -247,18 +239,18 @@ impl LogLoader<'_> {
         let entries = self.folder.disk.list(&self.folder.path)?;
         self.has_start_file = entries.iter().any(|entry| entry.name == START_FILE);
         self.is_half_restored = entries.iter().any(|entry| entry.name == RESTORING_FILE);
-
-        let mut swaps = Vec::new();
-        let mut with_log = Vec::new();
         self.with_aborted = entries
             .iter()
             .filter_map(|entry| base_offset_of(&entry.name, "txnindex"))
             .collect();
 
-        for entry in entries
-            .iter()
-            .filter(|entry| entry.name != sequence_repair::REPAIRED_FILE)
-        {
+        let mut swaps = Vec::new();
+        let mut with_log = Vec::new();
+        for entry in &entries {
+            if entry.name == sequence_repair::REPAIRED_FILE {
+                continue;
+            }
+
             if entry.name.ends_with(DELETED_SUFFIX) || entry.name.ends_with(CLEANED_SUFFIX) {
                 self.remove_named(&entry.name)?;
             } else if entry.is_directory && entry.name == RESYNC_FOLDER {
@@ -280,6 +272,7 @@ impl LogLoader<'_> {
 
         self.replace_missing_segments(&entries, &mut with_log)?;
 
+        // Indexes without a segment are removed only now, because they are evidence of a missing one.
         for entry in &entries {
             let index = ["index", "timeindex", "txnindex"]
                 .iter()
@@ -294,9 +287,8 @@ impl LogLoader<'_> {
 
     /// The log start offset according to the checkpoint and, in a tiered log, the folder.
     fn stored_start(&mut self, segments: &[Arc<Segment>]) -> io::Result<Offset> {
-        if let Some(first) = segments
-            .first()
-            .filter(|_| self.options.config.remote_storage_enable)
+        if self.options.config.remote_storage_enable
+            && let Some(first) = segments.first()
         {
             self.has_start_file =
                 self.has_start_file || rebuild_start(self.folder, first.base_offset())?;
@@ -344,7 +336,6 @@ impl LogLoader<'_> {
 
             let path = self.folder.path.join(format!("{name}{SWAP_SUFFIX}"));
             let file = self.folder.disk.open(&path, OpenMode::Read)?;
-
             let size = file.size_bytes()?;
             let mut walk = BatchWalk::new(file, 0, size, SWEEP_BYTES);
             let mut end = base;
@@ -398,19 +389,16 @@ impl LogLoader<'_> {
         for (at, base) in bases.iter().copied().enumerate() {
             let next_base = bases.get(at + 1).copied();
 
-            if cut
-                || segments
-                    .last()
-                    .is_some_and(|before| base < before.next_offset())
-            {
+            let overlaps = |before: &Arc<Segment>| base < before.next_offset();
+            if cut || segments.last().is_some_and(overlaps) {
                 tracing::warn!(
                     topic_partition = %self.options.topic_partition,
                     segment = base.0,
                     "removed a segment that does not continue the previous one"
                 );
 
-                if let Some(kept) = damaged_tails::rename_segment(self.folder, base)? {
-                    kept.report(&self.options.topic_partition);
+                if let Some(tail) = damaged_tails::rename_segment(self.folder, base)? {
+                    tail.report(&self.options.topic_partition);
                 }
 
                 self.remove_segment(base)?;
@@ -427,15 +415,14 @@ impl LogLoader<'_> {
                 None
             };
 
-            if let Some(segment) =
-                opened.filter(|it| !self.contradicts_checkpoint(it, next_base.is_none()))
+            if let Some(segment) = opened
+                && !self.contradicts_checkpoint(&segment, next_base.is_none())
             {
                 segments.push(Arc::new(segment));
                 continue;
             }
 
             let base = self.rename_if_overflowed(base, next_base)?;
-
             if let Some(before) = segments.last() {
                 before.set_next_offset(base);
             }
@@ -446,14 +433,12 @@ impl LogLoader<'_> {
                 None
             };
 
-            let (
-                segment,
-                RecoveryResult {
-                    cut_bytes,
-                    has_gaps,
-                    ..
-                },
-            ) = self.recover(base, next_base, trusted)?;
+            let (segment, recovered) = self.recover(base, next_base, trusted)?;
+            let RecoveryResult {
+                cut_bytes,
+                has_gaps,
+                ..
+            } = recovered;
 
             let end = segment.next_offset();
             // Damage to data that was once durable does not affect later segments.
@@ -471,7 +456,7 @@ impl LogLoader<'_> {
                 cut_bytes > 0 || !gap.is_legitimate(self.options.cleaned_end)
             });
 
-            if let Some(next_base) = next_base.filter(|_| !cut) {
+            if !cut && let Some(next_base) = next_base {
                 let is_shorter = self
                     .synced(base)
                     .is_some_and(|synced| segment.size_bytes() < synced.size_bytes);
@@ -635,6 +620,7 @@ impl LogLoader<'_> {
         let end = next_base
             .or(unchanged.map(|synced| synced.next_offset))
             .unwrap_or(Offset(i64::MAX));
+
         let (segment, recovered) = Segment::recover(
             self.folder,
             base..end,
@@ -649,8 +635,8 @@ impl LogLoader<'_> {
             self.damage.add_unreadable(place.offsets.clone());
         }
 
-        if let Some(kept) = &recovered.kept {
-            kept.report(&self.options.topic_partition);
+        if let Some(tail) = &recovered.set_aside {
+            tail.report(&self.options.topic_partition);
         }
 
         if recovered.cut_bytes > 0 {
@@ -668,7 +654,7 @@ impl LogLoader<'_> {
     }
 
     /// The recovered epochs, without those that are above the next one or the partition's. No checksum covers the epoch
-    /// of a batch. With one that damage has raised, this log would pass for the best, and list no further epoch.
+    /// of a batch. With one that damage has raised, this log would be mistaken for the best, and list no further epoch.
     fn credible_epochs(&self) -> impl Iterator<Item = (i32, i64)> {
         let current = self.options.leader_epoch.map_or(i32::MAX, |epoch| epoch.0);
         let found = &self.recovered_epochs;

@@ -54,13 +54,8 @@ fn first_epoch_start(disk: &dyn Disk, partition_folder: &Path) -> Option<i64> {
 fn has_old_message(disk: &dyn Disk, segment: &Path, is_suspect: bool) -> io::Result<bool> {
     let file = disk.open(segment, OpenMode::Read)?;
     let file_size = file.size_bytes()?;
-    let mut walk = BatchWalk::new(
-        Arc::clone(&file),
-        0,
-        if is_suspect { file_size } else { 0 },
-        LOOKUP_BYTES,
-    );
-
+    let end = if is_suspect { file_size } else { 0 };
+    let mut walk = BatchWalk::new(Arc::clone(&file), 0, end, LOOKUP_BYTES);
     loop {
         match walk.header() {
             Ok(Some(header)) => walk.advance(&header),

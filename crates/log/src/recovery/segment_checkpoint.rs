@@ -25,7 +25,7 @@ pub(crate) struct SyncedSegment {
     pub(crate) base_offset: Offset,
     pub(crate) next_offset: Offset,
     pub(crate) size_bytes: u64,
-    /// The checksum of its `.txnindex`.
+    /// The checksum of the segment's `.txnindex`.
     pub(crate) aborted_checksum: u32,
 }
 

@@ -11,7 +11,8 @@ use crate::segment::BatchPosition;
 use crate::segment::batch_walk::{BatchWalk, LOOKUP_BYTES};
 use crate::waiting::Waiting;
 
-/// The index then takes at most a two-thousandth of the chunk's size in memory.
+/// The distance between two entries of the index, which then takes at most a two-thousandth of the chunk's size in
+/// memory.
 const INDEX_INTERVAL_BYTES: u64 = 32 * 1024;
 
 /// A downloaded part of a remote segment.
@@ -19,7 +20,7 @@ const INDEX_INTERVAL_BYTES: u64 = 32 * 1024;
 pub struct Chunk {
     pub(super) file: Arc<dyn DiskFile>,
     pub(super) size_bytes: u64,
-    /// The offset after its last batch.
+    /// The offset after the chunk's last batch.
     next_offset: Offset,
     /// The base offsets and positions of some batches.
     index: Vec<(Offset, u64)>,
@@ -37,9 +38,8 @@ impl Chunk {
         };
 
         for header in batch_headers(batches) {
-            if chunk
-                .index
-                .last()
+            let last_entry = chunk.index.last();
+            if last_entry
                 .is_none_or(|(_, position)| chunk.size_bytes - position >= INDEX_INTERVAL_BYTES)
             {
                 chunk

@@ -62,7 +62,7 @@ impl PartitionLog {
         }
     }
 
-    /// Writes the lost snapshot, and derives the aborted transactions and the producers anew as far as they depend on
+    /// Writes the lost snapshot, and derives the aborted transactions and the producers again as far as they depend on
     /// it. Has no effect unless the first segment still begins at the offset of `state`. Blocks.
     ///
     /// # Errors

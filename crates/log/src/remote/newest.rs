@@ -12,11 +12,11 @@ use crate::log_reader::LogReader;
 use crate::partition_log::PartitionLog;
 use crate::segment::Segment;
 
-/// Apache Kafka and earlier releases ignore it.
+/// The file that stores the [`NewestRemote`]. Apache Kafka and earlier releases ignore it.
 pub(crate) const NEWEST_FILE: &str = "remote-log-newest";
 
-/// No record before `end` has a later timestamp. It counts only while the first segment begins there, because earlier
-/// releases remove segments without updating it.
+/// A timestamp that no record before `end` exceeds. It counts only while the first segment begins there, because
+/// earlier releases remove segments without updating it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct NewestRemote {
     end: Offset,
@@ -24,7 +24,7 @@ pub(crate) struct NewestRemote {
 }
 
 impl NewestRemote {
-    /// `None` if the file is missing or damaged.
+    /// Reads the file. `None` if the file is missing or damaged.
     pub(crate) fn read(folder: &Folder) -> io::Result<Option<Self>> {
         let lines = checkpoint::read_checked(&*folder.disk, &folder.path.join(NEWEST_FILE))?
             .unwrap_or_default();
@@ -73,11 +73,8 @@ impl PartitionLog {
         *self.reader.remote.newest.lock() = Some(Box::new(NewestRemote { end, timestamp }));
 
         let bytes = checkpoint::encode_checked(vec![format!("{end} {timestamp}")]);
-        match self
-            .folder
-            .disk
-            .replace_file(&self.folder.path.join(NEWEST_FILE), &bytes)
-        {
+        let path = self.folder.path.join(NEWEST_FILE);
+        match self.folder.disk.replace_file(&path, &bytes) {
             Err(error) if Fault::of(&error) == Fault::Shortage => Ok(()),
             written => written,
         }
@@ -90,17 +87,14 @@ impl PartitionLog {
         };
 
         // The timestamps in a hole are unknown.
-        let has_hole = self
-            .reader
-            .known_damage()
-            .has_hole_in(&(first.base_offset()..last.next_offset()));
-        let Some(before) = self
-            .reader
-            .remote_timestamp_max(first.base_offset())
-            .filter(|_| !has_hole)
-        else {
+        let offsets = first.base_offset()..last.next_offset();
+        let has_hole = self.reader.known_damage().has_hole_in(&offsets);
+        let Some(before) = self.reader.remote_timestamp_max(first.base_offset()) else {
             return Ok(());
         };
+        if has_hole {
+            return Ok(());
+        }
 
         let timestamp = leaving
             .iter()

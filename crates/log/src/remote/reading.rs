@@ -74,30 +74,24 @@ impl LogReader {
     /// # Errors
     /// While the records are being downloaded, or the bucket fails.
     pub fn read_uploaded(&self, offset: Offset, max_bytes: usize) -> Result<Bytes, ReadError> {
-        let remote = self.remote.log.get().filter(|_| self.was_tiered());
-        let Some(chunk) = remote
-            .map(|remote| remote.uploaded_chunk(offset))
-            .transpose()?
-            .flatten()
-        else {
+        let chunk = match self.remote.log.get() {
+            Some(remote) if self.was_tiered() => remote.uploaded_chunk(offset)?,
+            _ => None,
+        };
+        let Some(chunk) = chunk else {
             return Ok(Bytes::new());
         };
 
         let failed = |error| self.chunk_error(&chunk, error);
-        let Some(batch) = chunk
-            .find(offset, i64::MIN, Waiting::ForDisk)
-            .map_err(failed)?
-        else {
+        let found = chunk.find(offset, i64::MIN, Waiting::ForDisk);
+        let Some(batch) = found.map_err(failed)? else {
             return Ok(Bytes::new());
         };
 
         let left = usize::try_from(chunk.size_bytes - batch.position).unwrap_or(usize::MAX);
         let size_bytes = max_bytes.max(batch.size_bytes()).min(left);
-        Ok(chunk
-            .file
-            .read_region(batch.position, size_bytes)
-            .map_err(failed)?
-            .into())
+        let bytes = chunk.file.read_region(batch.position, size_bytes);
+        Ok(bytes.map_err(failed)?.into())
     }
 
     /// The aborted transactions with records in `range`, which lies before `segments`, the whole local log.
@@ -108,15 +102,12 @@ impl LogReader {
         waiting: Waiting,
     ) -> Result<Vec<AbortedTransaction>, ReadError> {
         let mut found = Vec::new();
-        if !self
-            .remote_log()?
-            .find_aborted(range, segments[0].base_offset(), &mut found)?
-        {
+        let remote = self.remote_log()?;
+        let is_complete = remote.find_aborted(range, segments[0].base_offset(), &mut found)?;
+        if !is_complete {
             if self.lacks_first_snapshot() {
-                return Err(RemoteError::Unavailable(
-                    "a lost producer snapshot is being restored".into(),
-                )
-                .into());
+                let reason = "a lost producer snapshot is being restored";
+                return Err(RemoteError::Unavailable(reason.into()).into());
             }
 
             let active = &segments[segments.len() - 1];

@@ -19,9 +19,11 @@ use crate::producers;
 use crate::producers::state::ProducerStates;
 use crate::segment::Segment;
 
-/// Has a lower bound of the log start offset, and takes the place of the first segment in that. Kafka ignores it.
+/// The file with a lower bound of the log start offset. It takes that role over from the first segment. Kafka ignores
+/// it.
 pub(crate) const START_FILE: &str = "remote-log-start";
-/// Exists while a log is being filled from the bucket, so that it does not lead with a part of these records.
+/// The file that exists while a log is being filled from the bucket, so that it does not lead with a part of these
+/// records.
 pub(crate) const RESTORING_FILE: &str = "remote-log-restoring";
 
 /// What a log knows of the records before an offset, without having them.
@@ -47,7 +49,7 @@ impl LogState {
         }
     }
 
-    /// Whether a log can continue with it.
+    /// Whether a log can continue with this state.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         (Offset(0)..=self.offset).contains(&self.log_start_offset) && self.producers().is_some()
@@ -62,14 +64,10 @@ pub(crate) fn read_start(folder: &Folder) -> io::Result<Offset> {
             tracing::warn!(%error, consequence, "a file is damaged");
             Ok(Offset(0))
         }
-        lines => Ok(Offset(
-            lines?
-                .iter()
-                .map(|line| line.parse().unwrap_or(0))
-                .min()
-                .unwrap_or(0)
-                .max(0),
-        )),
+        lines => {
+            let lowest = lines?.iter().map(|line| line.parse().unwrap_or(0)).min();
+            Ok(Offset(lowest.unwrap_or(0).max(0)))
+        }
     }
 }
 
@@ -80,7 +78,12 @@ pub(crate) fn rebuild_start(folder: &Folder, local_base: Offset) -> io::Result<b
         .ok()
         .and_then(|epochs| Some(epochs.entries().first()?.1))
         .filter(|start| *start < local_base);
-    start.map_or(Ok(false), |start| write_start(folder, start).map(|()| true))
+    let Some(start) = start else {
+        return Ok(false);
+    };
+
+    write_start(folder, start)?;
+    Ok(true)
 }
 
 /// Replaces the [`START_FILE`] durably. It has the offset twice, so that a damaged digit cannot raise it.
@@ -114,9 +117,10 @@ impl PartitionLog {
     /// The disk's error.
     pub fn state_before(&self, offset: Offset) -> io::Result<LogState> {
         let segments = self.reader.segments.load();
-        let segments = &segments[..segments
+        let count = segments
             .partition_point(|segment| segment.base_offset() <= offset)
-            .max(1)];
+            .max(1);
+        let segments = &segments[..count];
         let offset = segments[segments.len() - 1].base_offset();
 
         Ok(LogState {
@@ -168,11 +172,8 @@ impl PartitionLog {
     /// # Errors
     /// The disk's error, after which the log must be reopened, or that `state` is not valid.
     pub fn restart_after(&mut self, state: &LogState, now_ms: i64) -> io::Result<()> {
-        self.restart_with(
-            state,
-            Some(&state.producers().ok_or(io::ErrorKind::InvalidData)?),
-            now_ms,
-        )
+        let producers = state.producers().ok_or(io::ErrorKind::InvalidData)?;
+        self.restart_with(state, Some(&producers), now_ms)
     }
 
     /// Deletes all local records, and continues at `offset`, where a remote batch begins. The producers there follow
@@ -181,18 +182,13 @@ impl PartitionLog {
     /// # Errors
     /// The disk's error, after which the log must be reopened.
     pub fn restart_among_remote(&mut self, offset: Offset, now_ms: i64) -> io::Result<()> {
-        let log_start_offset = self.reader.log_start_offset();
-        let epochs = self.reader.leader_epochs();
-        self.restart_with(
-            &LogState {
-                log_start_offset,
-                offset,
-                epochs,
-                producer_snapshot: Bytes::new(),
-            },
-            None,
-            now_ms,
-        )
+        let state = LogState {
+            log_start_offset: self.reader.log_start_offset(),
+            offset,
+            epochs: self.reader.leader_epochs(),
+            producer_snapshot: Bytes::new(),
+        };
+        self.restart_with(&state, None, now_ms)
     }
 
     fn restart_with(
@@ -220,14 +216,13 @@ impl PartitionLog {
             .map(|path| self.folder.disk.open(&path, OpenMode::Read))
             .transpose()?;
 
-        let snapshot = producers
-            .map(|it| producers::snapshot::write(&self.folder, offset, it))
-            .transpose()?
-            .flatten();
-        epochs
-            .iter()
-            .chain(&snapshot)
-            .try_for_each(|file| file.sync())?;
+        let snapshot = match producers {
+            Some(producers) => producers::snapshot::write(&self.folder, offset, producers)?,
+            None => None,
+        };
+        for file in epochs.iter().chain(&snapshot) {
+            file.sync()?;
+        }
         write_start(&self.folder, state.log_start_offset)?;
 
         // This decides: a start that finds no segment discards the other files.
@@ -268,10 +263,10 @@ impl PartitionLog {
         self.reader
             .log_start_offset
             .store(state.log_start_offset.0, Ordering::Release);
-
         self.reader
             .log_end_offset
             .store(offset.0, Ordering::Release);
+
         self.rebuild_producers(offset)
     }
 }

@@ -22,18 +22,18 @@ use crate::waiting::Waiting;
 pub struct SegmentPart {
     segments: Arc<Vec<Arc<Segment>>>,
     at: usize,
-    /// The offsets that it covers.
+    /// The offsets that the part covers.
     pub offsets: Range<Offset>,
-    /// Whether it has records that another replica may still have to provide.
+    /// Whether the part has records that another replica may still have to provide.
     is_damaged: bool,
-    /// The producers at its end, if that is not the end of a sealed segment.
+    /// The producers at the end of the part, if that is not the end of a sealed segment.
     cut: Option<LogCut>,
 }
 
 /// The producers at an offset that was the end of the log. An upload can end there without a roll of the segment.
 #[derive(Clone, Debug)]
 pub struct LogCut {
-    /// That offset.
+    /// The offset at which the log ended.
     pub offset: Offset,
     last_stable_offset: Offset,
     producer_snapshot: Bytes,
@@ -43,9 +43,9 @@ pub struct LogCut {
 #[derive(Clone, Debug)]
 pub struct LogSnapshot {
     segments: Arc<Vec<Arc<Segment>>>,
-    /// Its first readable offset.
+    /// The first readable offset of the log.
     pub start: Offset,
-    /// Its end.
+    /// The end of the log.
     pub cut: LogCut,
 }
 
@@ -56,11 +56,11 @@ pub struct ChunkContent {
     pub bytes: Bytes,
     /// The offset at which the next chunk begins.
     pub end_offset: Offset,
-    /// The offset from which on it has only markers and aborted records.
+    /// The offset from which on the chunk has only markers and aborted records.
     pub data_end: Offset,
     /// The largest timestamp, or -1.
     pub max_timestamp: i64,
-    /// Whether any of its offsets lacks its record, as after compaction.
+    /// Whether any of the chunk's offsets lacks its record, as after compaction.
     pub has_gap: bool,
 }
 
@@ -80,7 +80,7 @@ pub struct SegmentEnd {
 pub struct LocalTail {
     /// The number of sealed segments.
     pub sealed_segments: usize,
-    /// Their size.
+    /// The size of the sealed segments.
     pub sealed_bytes: u64,
     /// The size with the active segment.
     pub size_bytes: u64,
@@ -121,10 +121,8 @@ impl LogReader {
         let at = segments
             .partition_point(|segment| segment.base_offset() <= offset)
             .checked_sub(1)?;
-        let offsets = offset
-            ..segments
-                .get(at + 1)
-                .map_or(end, |next| next.base_offset().min(end));
+        let next = segments.get(at + 1);
+        let offsets = offset..next.map_or(end, |next| next.base_offset().min(end));
         let is_damaged = self.has_unreadable_in(&offsets);
 
         (!offsets.is_empty()).then_some(SegmentPart {
@@ -220,13 +218,13 @@ impl SegmentPart {
         }
     }
 
-    /// Whether its segment is sealed, and has been synced.
+    /// Whether the segment of the part is sealed, and has been synced.
     #[must_use]
     pub fn is_durable(&self) -> bool {
         self.at + 1 < self.segments.len() && self.segment().is_durable()
     }
 
-    /// The time from which its age counts, in milliseconds since 1970. Blocks.
+    /// The time from which the age of the part counts, in milliseconds since 1970. Blocks.
     ///
     /// # Errors
     /// The disk's error.
@@ -257,15 +255,15 @@ impl SegmentPart {
 
         // In this order, because the segment may grow.
         let size_bytes = segment.size_bytes();
-        let behind = segment.find(self.offsets.end, Waiting::ForDisk)?;
-        if behind.is_some_and(|batch| batch.base_offset < self.offsets.end) {
+        let following = segment.find(self.offsets.end, Waiting::ForDisk)?;
+        if following.is_some_and(|batch| batch.base_offset < self.offsets.end) {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
                 "a batch reaches beyond the end of the upload",
             ));
         }
 
-        let end_position = behind.map_or(size_bytes, |batch| batch.position);
+        let end_position = following.map_or(size_bytes, |batch| batch.position);
         let Some(first) = segment
             .find(offset, Waiting::ForDisk)?
             .filter(|first| first.position < end_position)
@@ -283,6 +281,7 @@ impl SegmentPart {
         let bytes = segment
             .file()?
             .read_region(first.position, max_bytes.max(first.size_bytes()).min(left))?;
+
         let mut size = 0;
         let mut end = segment.base_offset();
         let mut max_timestamp = -1;
@@ -300,6 +299,7 @@ impl SegmentPart {
             (end.0..self.offsets.end.0).contains(&header.base_offset)
                 && header.last_offset() < self.offsets.end.0
         };
+
         for header in batch_headers(&bytes) {
             if !continues(&header, end) || !crc_is_right(&bytes[size..size + header.size_bytes()]) {
                 return Err(damaged(size));
@@ -359,7 +359,7 @@ impl SegmentPart {
             .map_or(offsets.start, |header| Offset(header.last_offset() + 1)))
     }
 
-    /// Reads what follows from its batches. Blocks.
+    /// Reads what follows from the batches of the part. Blocks.
     ///
     /// # Errors
     /// The disk's error.
@@ -385,16 +385,13 @@ impl SegmentPart {
             });
         }
 
-        let producers = match self
-            .segments
-            .get(self.at + 1)
-            .filter(|next| next.base_offset() == self.offsets.end)
-        {
+        let next = self.segments.get(self.at + 1);
+        let producers = match next.filter(|next| next.base_offset() == self.offsets.end) {
             Some(_) => producers::recovery::before_last(&self.segments[..=self.at + 1]),
             None => producers::recovery::at(&self.segments[..=self.at], self.offsets.end),
         };
-
         let producers = producers.map_err(&failed)?;
+
         Ok(SegmentEnd {
             aborted,
             last_stable_offset: producers

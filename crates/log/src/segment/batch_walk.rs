@@ -89,10 +89,8 @@ impl BatchWalk {
 
         let buffered_end = self.buffer_start + self.buffer.len() as u64;
         if self.position < self.buffer_start || self.position + size as u64 > buffered_end {
-            let wanted = size.max(
-                self.chunk_bytes
-                    .min(usize::try_from(left).unwrap_or(usize::MAX)),
-            );
+            let left = usize::try_from(left).unwrap_or(usize::MAX);
+            let wanted = size.max(self.chunk_bytes.min(left));
             self.buffer.resize(wanted, 0);
 
             let read = self

@@ -21,9 +21,11 @@ const UNWRITTEN_MAX: usize = 64;
 /// A binary search in a file reads the final range of this size at once.
 const SEARCH_BLOCK_BYTES: usize = 2048;
 
-/// (last offset of a batch relative to the base offset, position of that batch).
+/// An entry of the offset index: the last offset of a batch relative to the base offset, and the position of that
+/// batch.
 pub(crate) type OffsetEntry = (u32, u32);
-/// (largest timestamp so far, last offset of its batch relative to the base offset).
+/// An entry of the time index: the largest timestamp so far, and the last offset of its batch relative to the base
+/// offset.
 pub(crate) type TimeEntry = (i64, u32);
 
 #[derive(Debug)]
@@ -97,10 +99,9 @@ impl SegmentIndex {
             },
         };
 
-        let (Some(offset_bytes), Some(time_bytes)) = (
-            size_of(folder, &index.offset_path())?,
-            size_of(folder, &index.time_path())?,
-        ) else {
+        let offset_bytes = size_of(folder, &index.offset_path())?;
+        let time_bytes = size_of(folder, &index.time_path())?;
+        let (Some(offset_bytes), Some(time_bytes)) = (offset_bytes, time_bytes) else {
             return Ok(None);
         };
 
@@ -115,28 +116,19 @@ impl SegmentIndex {
 
         if offset_count > 0 {
             let file = index.open(&index.offset_path())?;
-            let (offset, position) = offset_entry(&entry_at::<OFFSET_ENTRY_BYTES>(
-                &*file,
-                Waiting::ForDisk,
-                offset_count - 1,
-            )?);
-
+            let last = entry_at::<OFFSET_ENTRY_BYTES>(&*file, Waiting::ForDisk, offset_count - 1)?;
+            let (offset, position) = offset_entry(&last);
             if offset == 0 || position == 0 || u64::from(position) >= log_size_bytes {
                 return Ok(None);
             }
         }
 
         let mut last_time = None;
-
         if time_count > 0 {
             let file = index.open(&index.time_path())?;
-            let first = time_entry(&entry_at::<TIME_ENTRY_BYTES>(&*file, Waiting::ForDisk, 0)?);
-            let last = time_entry(&entry_at::<TIME_ENTRY_BYTES>(
-                &*file,
-                Waiting::ForDisk,
-                time_count - 1,
-            )?);
-
+            let read = |at| entry_at::<TIME_ENTRY_BYTES>(&*file, Waiting::ForDisk, at);
+            let first = time_entry(&read(0)?);
+            let last = time_entry(&read(time_count - 1)?);
             if time_count > 1 && last <= first {
                 return Ok(None);
             }
@@ -229,6 +221,7 @@ impl SegmentIndex {
                 .open(&self.time_path())?
                 .read_region(0, time_count * TIME_ENTRY_BYTES)?;
             let times: Vec<_> = bytes.as_chunks().0.iter().map(time_entry).collect();
+
             let grows = offsets.iter().is_sorted_by(|a, b| a.0 < b.0 && a.1 < b.1)
                 && times.iter().is_sorted_by(|a, b| a.0 < b.0 && a.1 <= b.1);
             if !grows || offsets.len() < offset_count || times.len() < time_count {
@@ -283,12 +276,12 @@ impl SegmentIndex {
         relative_offset: u32,
         waiting: Waiting,
     ) -> io::Result<(u32, Option<u32>)> {
-        let (before, behind) = match &self.entries {
+        let (before, after) = match &self.entries {
             Entries::Memory { offsets, .. } => {
-                let behind = offsets.partition_point(|(offset, _)| *offset <= relative_offset);
+                let after = offsets.partition_point(|(offset, _)| *offset <= relative_offset);
                 (
-                    behind.checked_sub(1).map(|at| offsets[at]),
-                    offsets.get(behind).copied(),
+                    after.checked_sub(1).map(|at| offsets[at]),
+                    offsets.get(after).copied(),
                 )
             }
             Entries::Files {
@@ -296,30 +289,25 @@ impl SegmentIndex {
             } => (None, None),
             Entries::Files { offset_count, .. } => {
                 let file = self.open_existing(&self.offset_path())?;
-                around(
-                    &*file,
-                    waiting,
-                    *offset_count,
-                    offset_entry,
-                    |(offset, _)| *offset <= relative_offset,
-                )?
+                let is_before = |(offset, _): &OffsetEntry| *offset <= relative_offset;
+                around(&*file, waiting, *offset_count, offset_entry, is_before)?
             }
         };
 
         Ok((
             before.map_or(0, |(_, position)| position),
-            behind.map(|(_, position)| position),
+            after.map(|(_, position)| position),
         ))
     }
 
     /// Returns the entry of the first indexed batch at or after `position`, or `None` if there is none.
-    pub(crate) fn entry_behind(
+    pub(crate) fn entry_from(
         &self,
         position: u64,
         waiting: Waiting,
     ) -> io::Result<Option<OffsetEntry>> {
         let is_before = |(_, at): &OffsetEntry| u64::from(*at) < position;
-        let behind = match &self.entries {
+        let after = match &self.entries {
             Entries::Memory { offsets, .. } => {
                 offsets.get(offsets.partition_point(is_before)).copied()
             }
@@ -332,7 +320,7 @@ impl SegmentIndex {
             }
         };
 
-        Ok(behind.filter(|entry| !is_before(entry)))
+        Ok(after.filter(|entry| !is_before(entry)))
     }
 
     /// Returns the position from which to search for the first batch with a timestamp of at least `timestamp`, and the
@@ -346,21 +334,16 @@ impl SegmentIndex {
             Entries::Files { time_count: 0, .. } => None,
             Entries::Files { time_count, .. } => {
                 let file = self.open_existing(&self.time_path())?;
-                around(
-                    &*file,
-                    Waiting::ForDisk,
-                    *time_count,
-                    time_entry,
-                    |(time, _)| *time < timestamp,
-                )?
-                .0
+                let is_before = |(time, _): &TimeEntry| *time < timestamp;
+                around(&*file, Waiting::ForDisk, *time_count, time_entry, is_before)?.0
             }
         };
 
-        let position = entry.map_or(Ok(0), |(_, offset)| {
-            Ok(self.positions_around(offset, Waiting::ForDisk)?.0)
-        });
-        position.map(|position: u32| (position, entry))
+        let position = match entry {
+            Some((_, offset)) => self.positions_around(offset, Waiting::ForDisk)?.0,
+            None => 0,
+        };
+        Ok((position, entry))
     }
 
     fn open_existing(&self, path: &std::path::Path) -> io::Result<Arc<dyn DiskFile>> {
@@ -452,7 +435,6 @@ impl SegmentIndex {
         }
 
         bytes.clear();
-
         for (timestamp, offset) in &times[*written_times..] {
             bytes.extend_from_slice(&timestamp.to_be_bytes());
             bytes.extend_from_slice(&offset.to_be_bytes());
@@ -572,16 +554,17 @@ fn around<const N: usize, E: Copy>(
         }
     }
 
+    // The rest is read at once, with one entry on either side of it.
     let first = low.saturating_sub(1);
     let mut bytes = vec![0; (count.min(high + 1) - first) * N];
     let read = waiting.read_at(file, &mut bytes, (first * N) as u64)?;
     bytes.truncate(read);
 
     let entries: Vec<E> = bytes.as_chunks().0.iter().map(parse).collect();
-    let behind = entries.partition_point(holds);
+    let after = entries.partition_point(holds);
     Ok((
-        behind.checked_sub(1).map(|at| entries[at]),
-        entries.get(behind).copied(),
+        after.checked_sub(1).map(|at| entries[at]),
+        entries.get(after).copied(),
     ))
 }
 

@@ -59,6 +59,7 @@ impl Segment {
         if let Some(timestamp) = self.inner.read().first_timestamp {
             return Ok(timestamp);
         }
+
         let first = BatchWalk::new(self.file()?, 0, self.size_bytes(), LOOKUP_BYTES).header()?;
         Ok(first.map_or(-1, |header| header.max_timestamp))
     }
@@ -73,13 +74,10 @@ impl Segment {
             return Ok(None);
         }
 
-        let (before, behind, is_intact) = {
+        let (before, after, is_intact) = {
             let inner = self.inner.read();
-            if inner
-                .tail
-                .front()
-                .is_some_and(|first| first.base_offset <= offset)
-            {
+            let first_recent = inner.tail.front();
+            if first_recent.is_some_and(|first| first.base_offset <= offset) {
                 let at = inner
                     .tail
                     .partition_point(|batch| batch.last_offset < offset);
@@ -90,17 +88,17 @@ impl Segment {
                 .0
                 .saturating_sub(self.base_offset.0)
                 .clamp(0, RELATIVE_MAX);
-            let (before, behind) = inner
+            let (before, after) = inner
                 .index
                 .positions_around(u32::try_from(relative).expect("31 bits fit"), waiting)?;
-            (before, behind, inner.corrupt.is_none())
+            (before, after, inner.corrupt.is_none())
         };
 
         // Large batches are all indexed, so `offset` is often in the batch of the next index entry. For a reader that
         // continues where it stopped, a single read is enough.
-        if let Some(behind) =
-            behind.filter(|behind| behind.saturating_sub(before) >= LARGE_GAP_BYTES)
-            && let Some(batch) = self.batch_at(u64::from(behind), waiting)?
+        if let Some(after) = after
+            && after.saturating_sub(before) >= LARGE_GAP_BYTES
+            && let Some(batch) = self.batch_at(u64::from(after), waiting)?
             && (batch.base_offset..=batch.last_offset).contains(&offset)
         {
             return Ok(Some(batch));
@@ -136,8 +134,10 @@ impl Segment {
         };
 
         // Whether the batch before a gap has a lowered offset shows only beside its own predecessor.
-        if let Some(first) =
-            last_passed.filter(|batch| is_gap && before > 0 && batch.position == u64::from(before))
+        if is_gap
+            && before > 0
+            && let Some(first) = last_passed
+            && first.position == u64::from(before)
         {
             found = scan_from(self.indexed_before(first.base_offset, waiting)?);
         }
@@ -259,7 +259,8 @@ impl Segment {
             .skipping(corrupt);
         let mut previous = (position, self.base_offset);
 
-        // No checksum covers the offset of a batch. One that has become lower would pass for a gap of compaction.
+        // No checksum covers the offset of a batch. One that has become lower would be mistaken for a gap of
+        // compaction.
         let mut next_offset = self.base_offset;
         let mut has_passed_overlap = false;
         let overlap = || invalid_batch("the offsets of two batches overlap").into();
@@ -356,9 +357,10 @@ impl Segment {
                 .find(offset, Waiting::ForDisk)?
                 .map_or(self.size_bytes(), |batch| batch.position))
         };
-        let bytes = match position(offsets.start)
-            .and_then(|start| Ok(start..position(offsets.end)?.max(start)))
-        {
+
+        let bytes =
+            position(offsets.start).and_then(|start| Ok(start..position(offsets.end)?.max(start)));
+        let bytes = match bytes {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => return Ok(0),
             bytes => bytes?,
         };
@@ -413,16 +415,16 @@ impl Segment {
     }
 
     /// Returns an offset that is above those of all records before `position` in the file. It may be slightly too high.
-    pub(crate) fn offset_behind(&self, position: u64, waiting: Waiting) -> io::Result<Offset> {
-        let entry = self.inner.read().index.entry_behind(position, waiting)?;
-        let Some((relative, behind)) = entry else {
+    pub(crate) fn offset_after(&self, position: u64, waiting: Waiting) -> io::Result<Offset> {
+        let entry = self.inner.read().index.entry_from(position, waiting)?;
+        let Some((relative, after)) = entry else {
             return Ok(self.next_offset());
         };
 
         // The index has no checksum, and an offset that is too low would reveal aborted records.
         let offset = self.base_offset.plus(i64::from(relative));
         let is_confirmed = self
-            .batch_at(behind.into(), waiting)?
+            .batch_at(after.into(), waiting)?
             .is_some_and(|batch| batch.last_offset <= offset);
 
         Ok(if is_confirmed {

@@ -22,13 +22,14 @@ const CANDIDATES_MAX: usize = 8;
 #[derive(Debug)]
 pub struct OpenFiles {
     process_max: usize,
-    /// Shared by all log directories, so nothing waits for a segment or a disk while it is locked.
+    /// The list of open files. It is shared by all log directories, so nothing waits for a segment or a disk while it
+    /// is locked.
     state: Mutex<State>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// In the order in which they were opened or last considered.
+    /// The open files, in the order in which they were opened or last considered.
     files: VecDeque<OpenFile>,
     /// The number of files at which those of sealed and removed segments are dropped from the list.
     sweep_at: usize,
@@ -91,6 +92,8 @@ impl OpenFiles {
             segment: Arc::downgrade(segment),
             size_bytes: segment.size_bytes(),
         });
+
+        // The released files are closed without the lock, which all log directories share.
         drop(state);
         drop(released);
     }

@@ -16,7 +16,7 @@ use crate::recovery::batch_search::find_valid_batch;
 use crate::segment::batch_walk::{BatchWalk, LOOKUP_BYTES, SWEEP_BYTES};
 use crate::segment::index::SegmentIndex;
 use crate::segment::transaction_index::TransactionIndex;
-use crate::set_aside::damaged_tails::{self, QuarantinedData};
+use crate::set_aside::damaged_tails::{self, DamagedTail};
 use crate::verification::indexes::Indexes;
 use crate::waiting::Waiting;
 
@@ -33,7 +33,7 @@ pub(crate) struct RecoveryResult {
     /// Whether compaction has removed records from the segment.
     pub(crate) has_gaps: bool,
     /// Where the truncated bytes are, unless they were all zero.
-    pub(crate) kept: Option<QuarantinedData>,
+    pub(crate) set_aside: Option<DamagedTail>,
     /// Damaged places that were once durable. The batches after them remain in the log.
     pub(crate) damaged: Vec<CorruptRange>,
 }
@@ -56,7 +56,7 @@ pub(super) fn damage_at(
 impl Segment {
     /// Opens a sealed segment with trusted files, reading almost nothing. Returns `None` if the files do not match and
     /// the segment must be recovered. `next_base` is the base offset of the next segment, if there is one, and
-    /// `has_aborted` tells whether there is a `.txnindex` file.
+    /// `has_aborted` says whether there is a `.txnindex` file.
     pub(crate) fn open_sealed(
         folder: &Arc<Folder>,
         base_offset: Offset,
@@ -190,6 +190,7 @@ impl Segment {
                 if scan.next_offset() >= trusted_below {
                     break;
                 }
+
                 let Some(place) = scan.skip_to_next_batch()? else {
                     break;
                 };
@@ -210,12 +211,8 @@ impl Segment {
             }
 
             let epoch = header.partition_leader_epoch;
-            if epoch >= 0
-                && recovered
-                    .epochs
-                    .last()
-                    .is_none_or(|(last, _)| *last != epoch)
-            {
+            let last = recovered.epochs.last();
+            if epoch >= 0 && last.is_none_or(|(last, _)| *last != epoch) {
                 recovered.epochs.push((epoch, header.base_offset));
             }
 
@@ -225,7 +222,7 @@ impl Segment {
         let end = scan.position();
         if end < size {
             recovered.cut_bytes = size - end;
-            recovered.kept =
+            recovered.set_aside =
                 damaged_tails::copy_end(folder, &file, end, base_offset, scan.next_offset())?;
             file.set_size(end)?;
 
@@ -259,6 +256,7 @@ impl Segment {
         if waiting == Waiting::Never {
             return Err(io::ErrorKind::WouldBlock.into());
         }
+
         if !self.inner.read().index.is_sealed() {
             return Ok(());
         }
@@ -320,7 +318,6 @@ impl Segment {
     /// segment, whose indexes are in memory.
     pub(crate) fn open_indexes(&self) -> io::Result<Option<Indexes>> {
         let inner = self.inner.read();
-
         let open = || {
             Indexes::open(
                 &*self.folder.disk,
@@ -403,10 +400,12 @@ impl Segment {
         let first_batch = self
             .find(offset, Waiting::ForDisk)?
             .map(|batch| (batch.position, batch.base_offset));
+
         let (kept, removed): (Vec<_>, Vec<_>) = self
             .corrupt_ranges()
             .into_iter()
             .partition(|place| place.offsets.start < offset);
+
         let first_corrupt = removed
             .first()
             .map(|place| (place.bytes.start, place.offsets.start));
@@ -442,7 +441,7 @@ impl Segment {
                 (timestamp, self.base_offset.plus(i64::from(offset)))
             });
 
-        // After the last index entry, read the batches.
+        // The batches after the last index entry may have a larger timestamp than the index knows.
         let from = inner
             .index
             .last_offset()

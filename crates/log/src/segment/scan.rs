@@ -30,12 +30,12 @@ pub(crate) struct ExpectedEpochs {
     listed: Vec<(LeaderEpoch, Offset)>,
     /// The epoch of the batch before the segment, if that can be read and agrees with the list.
     before: Option<i32>,
-    /// The same for the batch behind the segment.
-    behind: Option<i32>,
+    /// The epoch of the batch after the segment, under the same conditions.
+    after: Option<i32>,
 }
 
 impl ExpectedEpochs {
-    /// For the segment at the position `at` of a log that lists these epochs. Blocks.
+    /// The expected epochs for the segment at the position `at` of a log that lists these epochs. Blocks.
     pub(crate) fn around(
         segments: &[Arc<Segment>],
         at: usize,
@@ -44,8 +44,9 @@ impl ExpectedEpochs {
         let mut epochs = Self {
             listed,
             before: None,
-            behind: None,
+            after: None,
         };
+
         let agreed_epoch = |segment: &Segment, offset: Offset| {
             let position = segment.find(offset, Waiting::ForDisk).ok()??.position;
             let mut walk = BatchWalk::new(
@@ -63,11 +64,11 @@ impl ExpectedEpochs {
         let before = segments[..at]
             .last()
             .and_then(|previous| agreed_epoch(previous, previous.next_offset().plus(-1)));
-        let behind = segments
+        let after = segments
             .get(at + 1)
             .and_then(|next| agreed_epoch(next, next.base_offset()));
         epochs.before = before;
-        epochs.behind = behind;
+        epochs.after = after;
 
         epochs
     }
@@ -95,7 +96,7 @@ pub(crate) struct SegmentScan {
     next_offset: Offset,
     /// The offset at which the segment ends, or the largest one if that is not known.
     end_offset: Offset,
-    /// Empty if the leader epochs of the batches are not checked.
+    /// The expected epochs. Empty if the leader epochs of the batches are not checked.
     epochs: ExpectedEpochs,
     /// Whether the last intact batch had another epoch than these, which then may be what is damaged.
     doubts_epochs: bool,
@@ -121,7 +122,11 @@ impl SegmentScan {
 
     /// Also compares the leader epochs of the batches with these.
     pub(crate) fn with_epochs(self, epochs: ExpectedEpochs) -> Self {
-        let last_epoch = epochs.before.filter(|_| self.position() == 0);
+        let last_epoch = if self.position() == 0 {
+            epochs.before
+        } else {
+            None
+        };
         Self {
             epochs,
             last_epoch,
@@ -215,7 +220,7 @@ impl SegmentScan {
         skipped
     }
 
-    /// Whether a batch begins behind a gap, and overlaps what follows although it would fit before that.
+    /// Whether a batch begins after a gap, and overlaps what follows although it would fit before that.
     fn has_raised_offset(&mut self, header: &BatchHeader) -> io::Result<bool> {
         if header.base_offset == self.next_offset.0 {
             return Ok(false);
@@ -244,9 +249,11 @@ impl SegmentScan {
         let begun = self.epochs.begun_count(header.base_offset);
         let listed = |at: usize| self.epochs.listed[at.min(self.epochs.listed.len() - 1)].0.0;
         let is_last = self.position() + header.size_bytes() as u64 >= self.size_bytes;
-        let next_epoch = next
-            .map(|next| next.partition_leader_epoch)
-            .or(self.epochs.behind.filter(|_| is_last));
+        let next_epoch = match next {
+            Some(next) => Some(next.partition_leader_epoch),
+            None if is_last => self.epochs.after,
+            None => None,
+        };
 
         let lowest = self
             .last_epoch

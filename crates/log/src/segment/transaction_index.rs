@@ -26,9 +26,9 @@ const READ_ENTRIES: usize = 120;
 pub struct AbortedTransaction {
     /// The producer.
     pub producer_id: ProducerId,
-    /// The offset of its first record.
+    /// The offset of the transaction's first record.
     pub first_offset: Offset,
-    /// The offset of its marker.
+    /// The offset of the transaction's marker.
     pub last_offset: Offset,
     /// The start of the oldest transaction that was open after the marker, or the offset after the marker.
     pub last_stable_offset: Offset,
@@ -58,7 +58,7 @@ impl AbortedTransaction {
         })
     }
 
-    /// Whether it has records in `range`, or ends there.
+    /// Whether the transaction has records in `range`, or ends there.
     fn overlaps(&self, range: &Range<Offset>) -> bool {
         self.last_offset >= range.start && self.first_offset < range.end
     }
@@ -123,7 +123,9 @@ impl TransactionIndex {
         entries: &[AbortedTransaction],
     ) -> io::Result<Self> {
         let mut bytes = Vec::with_capacity(entries.len() * ENTRY_BYTES);
-        entries.iter().for_each(|entry| entry.encode(&mut bytes));
+        for entry in entries {
+            entry.encode(&mut bytes);
+        }
 
         if entries.is_empty() {
             folder.remove_if_there(path)?;
@@ -151,10 +153,8 @@ impl TransactionIndex {
             return Ok(true);
         }
 
-        match disk
-            .open(path, OpenMode::Read)
-            .and_then(|file| checksum_of(&*file, self.written))
-        {
+        let file = disk.open(path, OpenMode::Read);
+        match file.and_then(|file| checksum_of(&*file, self.written)) {
             Ok(checksum) => Ok(checksum == self.checksum),
             Err(error) if Fault::of(&error) == Fault::Shortage => Err(error),
             Err(_) => Ok(false),
@@ -174,9 +174,9 @@ impl TransactionIndex {
         }
 
         let mut bytes = Vec::with_capacity(self.unwritten.len() * ENTRY_BYTES);
-        self.unwritten
-            .iter()
-            .for_each(|entry| entry.encode(&mut bytes));
+        for entry in &self.unwritten {
+            entry.encode(&mut bytes);
+        }
 
         let file = disk.open(path, OpenMode::CreateOrOpen)?;
         file.write_vectored_at(&[IoSlice::new(&bytes)], (self.written * ENTRY_BYTES) as u64)?;
@@ -196,7 +196,6 @@ impl TransactionIndex {
         self.unwritten.retain(|entry| entry.last_offset < end);
 
         let mut last_written = None;
-
         if self.written > 0 {
             let file = disk.open(path, OpenMode::ReadWrite)?;
             self.written = self.first_from(&*file, Waiting::ForDisk, end)?;
@@ -241,7 +240,8 @@ impl TransactionIndex {
             return Ok(false);
         }
 
-        let mut take = |entry: &AbortedTransaction| {
+        // Returns whether the search can end: no later entry belongs to a transaction that began before the range ends.
+        let mut collect = |entry: &AbortedTransaction| {
             if entry.overlaps(range) {
                 found.push(*entry);
             }
@@ -253,14 +253,14 @@ impl TransactionIndex {
             let mut at = self.first_from(&*file, waiting, range.start)?;
             while at < self.written {
                 let entries = read(&*file, waiting, at, READ_ENTRIES.min(self.written - at))?;
-                if entries.iter().any(&mut take) {
+                if entries.iter().any(&mut collect) {
                     return Ok(true);
                 }
                 at += entries.len();
             }
         }
 
-        Ok(self.unwritten.iter().any(take))
+        Ok(self.unwritten.iter().any(collect))
     }
 
     /// Returns the position of the first written entry whose marker is at or after `offset`.

@@ -1,4 +1,4 @@
-//! Keeps the data that a recovery removes from a log.
+//! Sets aside the data that a recovery removes from a log.
 //!
 //! A log must end at the first damage, because offsets without records cannot be told apart from lost ones. After a
 //! crash, that is usually an incomplete last write. But a failing disk may have damaged an acknowledged batch, and a
@@ -17,9 +17,9 @@ use crate::folder::{DAMAGED_SUFFIX, Folder};
 use crate::recovery::batch_search::BatchSearch;
 use crate::segment::batch_walk::SWEEP_BYTES;
 
-/// Data that was removed from a log, and kept.
+/// Data that was removed from a log, and set aside.
 #[derive(Debug)]
-pub(crate) struct QuarantinedData {
+pub(crate) struct DamagedTail {
     path: PathBuf,
     size_bytes: u64,
     batch_count: u64,
@@ -27,9 +27,9 @@ pub(crate) struct QuarantinedData {
     offsets: Option<(i64, i64)>,
 }
 
-impl QuarantinedData {
-    /// Whether the recovery goes on although the data could not be kept, with a warning. A full disk is a common cause
-    /// of an incomplete write, and the node has to start to make room.
+impl DamagedTail {
+    /// Whether the recovery goes on although the data could not be set aside, with a warning. A full disk is a common
+    /// cause of an incomplete write, and the node has to start to make room.
     fn may_be_discarded_after(&self, error: &io::Error) -> bool {
         let is_discarded = self.batch_count == 0 && Fault::of(error) == Fault::Shortage;
         if is_discarded {
@@ -51,9 +51,8 @@ impl QuarantinedData {
     }
 }
 
-/// Copies the end of a segment's file from `position` on, unless it is all zeros, and syncs the copy.
-/// `base_offset` is that of the segment, and `offset` the new end of the log. The caller
-/// may then truncate the file.
+/// Copies the end of a segment's file from `position` on, unless it is all zeros, and syncs the copy. `base_offset` is
+/// that of the segment, and `offset` the new end of the log. The caller may then truncate the file.
 ///
 /// # Errors
 /// Returns the disk's error, for example if there is no space for the copy of valid batches. The file must then not be
@@ -64,32 +63,32 @@ pub(crate) fn copy_end(
     position: u64,
     base_offset: Offset,
     offset: Offset,
-) -> io::Result<Option<QuarantinedData>> {
+) -> io::Result<Option<DamagedTail>> {
     let size = file.size_bytes()?;
-    let Some(mut kept) = look_for_batches(file, position, size, base_offset)? else {
+    let Some(mut tail) = look_for_batches(file, position, size, base_offset)? else {
         return Ok(None);
     };
 
-    kept.path = unused_path(folder, offset)?;
+    tail.path = unused_path(folder, offset)?;
 
     let copied =
-        copy_region(&*folder.disk, file, position..size, &kept.path).and_then(|()| folder.sync());
+        copy_region(&*folder.disk, file, position..size, &tail.path).and_then(|()| folder.sync());
     if let Err(error) = copied {
         // An incomplete copy is of no use, and the next attempt would choose another name.
-        let _ = folder.remove_if_there(&kept.path);
+        let _ = folder.remove_if_there(&tail.path);
 
-        if kept.may_be_discarded_after(&error) {
+        if tail.may_be_discarded_after(&error) {
             return Ok(None);
         }
 
         let message = format!(
-            "cannot keep {} bytes that follow damage at byte {position}: {error}",
+            "cannot set aside {} bytes that follow damage at byte {position}: {error}",
             size - position
         );
         return Err(io::Error::new(error.kind(), message));
     }
 
-    Ok(Some(kept))
+    Ok(Some(tail))
 }
 
 /// Copies a region of a file to a new one, and syncs that. Its name is not synced.
@@ -124,29 +123,30 @@ pub(crate) fn copy_region(
 pub(crate) fn rename_segment(
     folder: &Folder,
     base_offset: Offset,
-) -> io::Result<Option<QuarantinedData>> {
+) -> io::Result<Option<DamagedTail>> {
     let path = folder.file(base_offset, "log");
     let file = folder.disk.open(&path, OpenMode::Read)?;
-    let Some(mut kept) = look_for_batches(&file, 0, file.size_bytes()?, base_offset)? else {
+    let Some(mut tail) = look_for_batches(&file, 0, file.size_bytes()?, base_offset)? else {
         return Ok(None);
     };
 
-    kept.path = unused_path(folder, base_offset)?;
+    tail.path = unused_path(folder, base_offset)?;
 
-    match folder.disk.rename(&path, &kept.path) {
-        Err(error) if kept.may_be_discarded_after(&error) => Ok(None),
-        renamed => renamed.map(|()| Some(kept)),
+    match folder.disk.rename(&path, &tail.path) {
+        Err(error) if tail.may_be_discarded_after(&error) => Ok(None),
+        renamed => renamed.map(|()| Some(tail)),
     }
 }
 
+/// Counts the valid batches between two positions of a file. Returns `None` if there are only zeros.
 fn look_for_batches(
     file: &Arc<dyn DiskFile>,
     from: u64,
     to: u64,
     offset: Offset,
-) -> io::Result<Option<QuarantinedData>> {
+) -> io::Result<Option<DamagedTail>> {
     let mut search = BatchSearch::new(Arc::clone(file), from..to, offset..Offset(i64::MAX));
-    let mut kept = QuarantinedData {
+    let mut tail = DamagedTail {
         path: PathBuf::new(),
         size_bytes: to - from,
         batch_count: 0,
@@ -154,21 +154,18 @@ fn look_for_batches(
     };
 
     while let Some(found) = search.next_batch()? {
-        let first = kept
+        let first = tail
             .offsets
             .map_or(found.header.base_offset, |(first, _)| first);
-        kept.offsets = Some((first, found.header.last_offset()));
-        kept.batch_count += 1;
+        tail.offsets = Some((first, found.header.last_offset()));
+        tail.batch_count += 1;
     }
 
     // Zeros are space that was reserved, or never written.
     for position in (from..to).step_by(SWEEP_BYTES) {
-        if file
-            .read_region(position, SWEEP_BYTES)?
-            .iter()
-            .any(|byte| *byte != 0)
-        {
-            return Ok(Some(kept));
+        let bytes = file.read_region(position, SWEEP_BYTES)?;
+        if bytes.iter().any(|byte| *byte != 0) {
+            return Ok(Some(tail));
         }
     }
 

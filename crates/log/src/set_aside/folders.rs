@@ -1,8 +1,8 @@
-//! Keeps the records that a follower truncates because its leader lacks them. After an unclean election, they may be
-//! the last copy. A log that a follower gives up as a whole is kept in the same way, and so are segments that expire by
-//! limits which may be stale.
+//! Sets aside the records that a follower truncates because its leader lacks them. After an unclean election, they may
+//! be the last copy. A log that a follower gives up as a whole is set aside in the same way, and so are segments that
+//! expire by limits which may be stale.
 //!
-//! Each truncation gets a folder with plain segments beside the partition's. Apache Kafka and earlier releases accept
+//! Each such removal gets a folder with plain segments beside the partition's. Apache Kafka and earlier releases accept
 //! only their own suffixes there, so it is named like that of a stray partition. Its unique part tells it apart:
 //! the mark of its cause, twelve hexadecimal digits with the time in milliseconds since 1970, and twelve random ones.
 
@@ -24,15 +24,15 @@ use crate::waiting::Waiting;
 const DIGITS: usize = 12;
 const DIGITS_MASK: u64 = (1 << (4 * DIGITS)) - 1;
 
-/// Why records have left a log. Those of the first cause are less likely to be needed.
+/// Why records have left a log. Records of the first cause are less likely to be needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SetAsideCause {
-    /// The replica has given them up in the ordinary course of replication: its leader has compacted or deleted them,
-    /// they were on their way when it handed over, or a repair has replaced them.
+    /// The replica has given the records up in the ordinary course of replication: its leader has compacted or deleted
+    /// them, they were on their way when it handed over, or a repair has replaced them.
     Replacement,
-    /// They were beyond a retention that may be outdated.
+    /// The records were beyond a retention that may be outdated.
     Retention,
-    /// The leader lacks them, although they may have been committed. They may be the last copy.
+    /// The leader lacks the records, although they may have been committed. They may be the last copy.
     Divergence,
 }
 
@@ -55,18 +55,18 @@ impl SetAsideCause {
     }
 }
 
-/// The folder with the records of one truncation.
+/// The folder with the records that were set aside at one time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SetAsideFolder {
-    /// Why the log was truncated.
+    /// Why the records were set aside.
     pub cause: SetAsideCause,
-    /// When the log was truncated, in milliseconds since 1970.
+    /// When the records were set aside, in milliseconds since 1970.
     pub set_aside_at_ms: i64,
-    /// Its path.
+    /// The path of the folder.
     pub path: PathBuf,
     /// The partition that the records were in, see [`Self::has_cut_name`].
     pub partition: TopicPartition,
-    /// Its segments.
+    /// The segments in the folder.
     pub segments: SegmentFiles,
 }
 
@@ -80,28 +80,28 @@ impl SetAsideFolder {
     }
 }
 
-/// Takes the records of one truncation.
+/// Sets aside the records that one removal takes out of a log.
 #[derive(Debug)]
 pub struct SetAsideWriter {
     disk: Arc<dyn Disk>,
     /// The most that may be copied. Whole segments are moved, and need no room.
     room_bytes: u64,
-    kept: SetAsideOutcome,
+    outcome: SetAsideOutcome,
 }
 
-/// What has become of the records of a truncation.
+/// What has become of the records that were to be set aside.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SetAsideOutcome {
-    /// The folder, which exists only if something was kept.
+    /// The folder, which exists only if something was set aside.
     pub path: PathBuf,
-    /// The size of the records in it.
+    /// The size of the records in the folder.
     pub kept_bytes: u64,
-    /// The size of those for which the disk had no room.
+    /// The size of the records for which the disk had no room.
     pub discarded_bytes: u64,
 }
 
 impl LogDirectory {
-    /// Prepares to keep the records of a truncation. Changes nothing yet.
+    /// Prepares to set aside records of a partition. Changes nothing yet.
     #[must_use]
     pub fn set_aside_writer(
         &self,
@@ -111,7 +111,7 @@ impl LogDirectory {
         random: u64,
     ) -> SetAsideWriter {
         let path = self.suffixed_path(of, &cause.unique_name(now_ms, random), STRAY);
-        let kept = SetAsideOutcome {
+        let outcome = SetAsideOutcome {
             path,
             kept_bytes: 0,
             discarded_bytes: 0,
@@ -120,11 +120,11 @@ impl LogDirectory {
         SetAsideWriter {
             disk: Arc::clone(&self.disk),
             room_bytes: 0,
-            kept,
+            outcome,
         }
     }
 
-    /// Lists the folders with truncated records by their cause, and then beginning with the oldest. Blocks.
+    /// Lists the folders with records that were set aside, by their cause, and then beginning with the oldest. Blocks.
     ///
     /// # Errors
     /// Returns the disk's error.
@@ -160,13 +160,13 @@ impl LogDirectory {
 }
 
 impl SetAsideWriter {
-    /// What has been kept so far.
+    /// What has been set aside so far.
     #[must_use]
     pub fn kept(&self) -> &SetAsideOutcome {
-        &self.kept
+        &self.outcome
     }
 
-    /// Lets it copy up to `room_bytes` from a segment that stays in the log. Without this, it copies nothing.
+    /// Lets the writer copy up to `room_bytes` from a segment that stays in the log. Without this, it copies nothing.
     pub fn allow_copy(&mut self, room_bytes: u64) {
         self.room_bytes = room_bytes;
     }
@@ -177,26 +177,26 @@ impl SetAsideWriter {
     /// # Errors
     /// Returns the disk's error.
     pub fn take_folder(&self, folder: &Path) -> io::Result<PathBuf> {
-        self.disk.rename(folder, &self.kept.path)?;
-        Ok(self.kept.path.clone())
+        self.disk.rename(folder, &self.outcome.path)?;
+        Ok(self.outcome.path.clone())
     }
 
-    /// Makes the folder that it has taken one of truncated records. Blocks.
+    /// Turns the folder from [`Self::take_folder`] into a [`SetAsideFolder`]. Blocks.
     ///
     /// # Errors
     /// Returns the disk's error. The folder may then stay a stray partition.
     pub fn keep_taken_folder(&mut self) -> io::Result<()> {
-        let folder = &self.kept.path;
+        let folder = &self.outcome.path;
         self.disk
             .remove_file(&folder.join(partition_metadata::FILE_NAME))?;
         self.disk.sync_directory(folder)?;
-        self.kept.kept_bytes = SegmentFiles::of(&*self.disk, folder)?.size_bytes;
+        self.outcome.kept_bytes = SegmentFiles::of(&*self.disk, folder)?.size_bytes;
         Ok(())
     }
 
-    /// Durably keeps the batches of the segment in `tail` from its offset on, and takes the files of the `whole`
+    /// Durably sets aside the batches of the segment in `tail` from its offset on, and takes the files of the `whole`
     /// segments out of `folder`, in their order. What the disk has no room for stays where it is.
-    pub(crate) fn keep<'a>(
+    pub(crate) fn set_aside<'a>(
         &mut self,
         folder: &Folder,
         tail: Option<(&Segment, Offset)>,
@@ -210,15 +210,13 @@ impl SetAsideWriter {
         };
 
         let tail_bytes = first.map_or(0, |(active, batch)| active.size_bytes() - batch.position);
-        let total_bytes = tail_bytes
-            + whole
-                .clone()
-                .map(|segment| segment.size_bytes())
-                .sum::<u64>();
-        self.kept.discarded_bytes = total_bytes;
+        let whole_bytes: u64 = whole.clone().map(|segment| segment.size_bytes()).sum();
+        let total_bytes = tail_bytes + whole_bytes;
+        // Everything counts as discarded until it is in the folder.
+        self.outcome.discarded_bytes = total_bytes;
 
         let disk = Arc::clone(&self.disk);
-        let path = self.kept.path.clone();
+        let path = self.outcome.path.clone();
 
         if total_bytes == 0 {
             return Ok(());
@@ -227,12 +225,15 @@ impl SetAsideWriter {
             return Ok(());
         }
 
-        path.parent()
-            .map_or(Ok(()), |directory| disk.sync_directory(directory))?;
+        if let Some(directory) = path.parent() {
+            disk.sync_directory(directory)?;
+        }
 
         let target = |base_offset: Offset| path.join(format!("{:020}.log", base_offset.0));
 
-        if let Some((active, batch)) = first.filter(|_| tail_bytes <= self.room_bytes) {
+        if let Some((active, batch)) = first
+            && tail_bytes <= self.room_bytes
+        {
             let copy = target(batch.base_offset);
             let copied = copy_region(
                 &*disk,
@@ -252,7 +253,7 @@ impl SetAsideWriter {
             let opened = match disk.open(&file, OpenMode::ReadWrite) {
                 // Its loss may be the reason for the removal.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                    self.kept.discarded_bytes -= segment.size_bytes();
+                    self.outcome.discarded_bytes -= segment.size_bytes();
                     continue;
                 }
                 opened => opened?,
@@ -268,7 +269,7 @@ impl SetAsideWriter {
             }
         }
 
-        if self.kept.kept_bytes == 0 {
+        if self.outcome.kept_bytes == 0 {
             disk.remove_directory_all(&path)
         } else {
             disk.sync_directory(&path)
@@ -276,8 +277,8 @@ impl SetAsideWriter {
     }
 
     fn count(&mut self, size_bytes: u64) {
-        self.kept.kept_bytes += size_bytes;
-        self.kept.discarded_bytes -= size_bytes;
+        self.outcome.kept_bytes += size_bytes;
+        self.outcome.discarded_bytes -= size_bytes;
     }
 }
 
@@ -288,7 +289,7 @@ enum Room {
     Lacking,
 }
 
-/// Tells a lack of room, after which the truncation goes on, from other errors.
+/// Distinguishes a lack of room, after which the removal goes on, from other errors.
 fn room_for(result: io::Result<()>) -> io::Result<Room> {
     match result {
         Ok(()) => Ok(Room::Enough),

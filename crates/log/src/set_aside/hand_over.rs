@@ -1,5 +1,5 @@
 //! `hand-over-checkpoint`: the end of a log whose leader has handed over to an in-sync replica, in order to shut down.
-//! If the new leader lacks records at that end, they were only on their way, and nobody has to look at them.
+//! If the new leader lacks records at that end, they were only on their way, and no operator has to look at them.
 //!
 //! The file is only evidence, so it is never synced. It applies to no other log, because a leader epoch and an offset
 //! identify a record.
@@ -18,10 +18,8 @@ impl PartitionLog {
     /// # Errors
     /// Returns the disk's error.
     pub fn note_hand_over(&self) -> io::Result<()> {
-        let file = self
-            .folder
-            .disk
-            .open(&self.folder.path.join(FILE_NAME), OpenMode::CreateOrOpen)?;
+        let path = self.folder.path.join(FILE_NAME);
+        let file = self.folder.disk.open(&path, OpenMode::CreateOrOpen)?;
         file.set_size(0)?;
         file.write_vectored_at(&[IoSlice::new(self.end_as_text().as_bytes())], 0)
     }
@@ -29,10 +27,8 @@ impl PartitionLog {
     /// Whether the log still ends where it did at [`Self::note_hand_over`], also in an earlier process. Blocks.
     #[must_use]
     pub fn was_handed_over(&self) -> bool {
-        let noted = self
-            .folder
-            .disk
-            .read_to_end(&self.folder.path.join(FILE_NAME));
+        let path = self.folder.path.join(FILE_NAME);
+        let noted = self.folder.disk.read_to_end(&path);
         noted.is_ok_and(|noted| noted == self.end_as_text().as_bytes())
     }
 

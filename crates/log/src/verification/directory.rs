@@ -219,6 +219,7 @@ impl Directory {
             path: folder.to_owned(),
             source,
         };
+
         let mut size_bytes = 0;
         for entry in disk.list(folder).map_err(storage)? {
             if base_offset_of(&entry.name, "log").is_some() {
@@ -238,7 +239,7 @@ impl Directory {
                 .unwrap_or_default()
         };
 
-        let circumstances = CheckContext {
+        let context = CheckContext {
             is_running: self.is_running,
             is_clean: self.is_clean && !self.is_running,
             recovery_point: offset(&self.recovery_points),
@@ -251,7 +252,7 @@ impl Directory {
             disk: Arc::clone(disk),
             folder: folder.to_owned(),
             size_bytes,
-            circumstances,
+            context,
         })
     }
 }

@@ -42,16 +42,13 @@ impl<const N: usize> Entries<N> {
         };
 
         let left = file.as_ref().map_or(Ok(0), |file| file.size_bytes())?;
-        let position = 0;
-        let buffer = Vec::new();
-        let at = 0;
         let mut entries = Self {
             path,
             file,
             left,
-            position,
-            buffer,
-            at,
+            position: 0,
+            buffer: Vec::new(),
+            at: 0,
             may_have_space,
             problem,
         };
@@ -85,9 +82,12 @@ impl<const N: usize> Entries<N> {
     /// Returns the current entry, or `None` after the last one.
     fn current(&mut self) -> io::Result<Option<[u8; N]>> {
         if self.at == self.buffer.len() {
-            let Some(file) = self.file.as_ref().filter(|_| self.left >= N as u64) else {
+            let Some(file) = &self.file else {
                 return Ok(None);
             };
+            if self.left < N as u64 {
+                return Ok(None);
+            }
 
             let wanted = CHUNK_BYTES.min(usize::try_from(self.left).unwrap_or(CHUNK_BYTES) / N * N);
             self.buffer = file.read_region(self.position, wanted)?;
@@ -201,7 +201,6 @@ impl Indexes {
         }
 
         let at = self.offsets.entry_position();
-
         if u64::from(indexed) < position {
             self.offsets.fail(
                 at,
@@ -235,7 +234,6 @@ impl Indexes {
             }
 
             let at = self.times.entry_position();
-
             if self
                 .last_time
                 .is_some_and(|last| timestamp <= last.0 || offset < last.1)
@@ -256,7 +254,7 @@ impl Indexes {
         Ok(())
     }
 
-    /// Returns what is wrong, after the last batch. `is_sealed` tells whether the indexes must be complete.
+    /// Returns what is wrong, after the last batch. `is_sealed` says whether the indexes must be complete.
     pub(crate) fn finish(mut self, is_sealed: bool) -> io::Result<Vec<Finding>> {
         if self.offsets.current()?.is_some() {
             let at = self.offsets.entry_position();

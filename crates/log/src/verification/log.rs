@@ -16,7 +16,7 @@ use super::indexes::Indexes;
 use super::transactions::Transactions;
 use super::{CheckContext, CheckedAmount, Finding, StoredLog};
 use crate::directory::partition_metadata;
-use crate::folder::{base_offset_of, is_kept_aside};
+use crate::folder::{base_offset_of, is_damaged_tail};
 use crate::gaps::{follows_gap, is_beyond_index};
 use crate::leader_epochs::LeaderEpochs;
 use crate::producers;
@@ -40,13 +40,13 @@ pub(super) fn verify(
     let check = LogCheck {
         disk: &log.disk,
         folder: &log.folder,
-        circumstances: log.circumstances,
+        context: log.context,
     };
 
     match check.run(report, progress) {
         Ok(verified) => verified,
         // Deleted meanwhile.
-        Err(error) if error.kind() == io::ErrorKind::NotFound && log.circumstances.is_running => {
+        Err(error) if error.kind() == io::ErrorKind::NotFound && log.context.is_running => {
             CheckedAmount::default()
         }
         Err(error) => {
@@ -59,7 +59,7 @@ pub(super) fn verify(
 struct LogCheck<'a> {
     disk: &'a Arc<dyn Disk>,
     folder: &'a Path,
-    circumstances: CheckContext,
+    context: CheckContext,
 }
 
 /// What is known from the segments read so far.
@@ -68,7 +68,7 @@ struct ScanState {
     verified: CheckedAmount,
     next_offset: Offset,
     transactions: Transactions,
-    /// Whether there is a gap between two offsets that no damage explains. Compaction leaves them behind.
+    /// Whether there is a gap between two offsets that no damage explains. Compaction leaves such gaps.
     has_gaps: bool,
     /// The first segment that ends before the next one begins, and the missing offsets.
     gap_between: Option<(PathBuf, Range<Offset>)>,
@@ -84,7 +84,7 @@ struct SegmentScan<'a> {
     /// All offsets that the segment may contain.
     offsets: Range<Offset>,
     is_last: bool,
-    sofar: &'a mut ScanState,
+    state: &'a mut ScanState,
     findings: Vec<Finding>,
 }
 
@@ -106,16 +106,15 @@ impl LogCheck<'_> {
 
         let epochs = self.epochs(report)?;
         let bases = offsets_of("log");
-        for base in offsets_of("index")
-            .into_iter()
-            .filter(|base| !bases.contains(base) && !self.circumstances.is_running)
-        {
-            let path = self.folder.join(format!("{:020}.log", base.0));
-            report(Finding::new(
-                path,
-                "the file is missing, but its index is there",
-                "its records cannot be read",
-            ));
+        for base in offsets_of("index") {
+            if !bases.contains(&base) && !self.context.is_running {
+                let path = self.folder.join(format!("{:020}.log", base.0));
+                report(Finding::new(
+                    path,
+                    "the file is missing, but its index is there",
+                    "its records cannot be read",
+                ));
+            }
         }
 
         for snapshot in offsets_of("snapshot") {
@@ -123,12 +122,12 @@ impl LogCheck<'_> {
         }
 
         let start = bases.first().copied().unwrap_or_default();
-        let mut sofar = ScanState {
+        let mut state = ScanState {
             verified: CheckedAmount {
                 partitions: 1,
                 kept_files: entries
                     .iter()
-                    .filter(|entry| is_kept_aside(&entry.name))
+                    .filter(|entry| is_damaged_tail(&entry.name))
                     .count() as u64,
                 ..CheckedAmount::default()
             },
@@ -141,14 +140,14 @@ impl LogCheck<'_> {
 
         for (at, base) in bases.iter().copied().enumerate() {
             let next_base = bases.get(at + 1).copied();
-            self.check_segment(base, next_base, &epochs, &mut sofar, report, progress);
+            self.check_segment(base, next_base, &epochs, &mut state, report, progress);
         }
 
-        sofar.transactions.finish(sofar.has_gaps, report);
+        state.transactions.finish(state.has_gaps, report);
 
-        if !sofar.has_gaps
-            && let Some((path, missing)) = &sofar.gap_between
-            && missing.start >= self.circumstances.cleaned_end
+        if !state.has_gaps
+            && let Some((path, missing)) = &state.gap_between
+            && missing.start >= self.context.cleaned_end
         {
             let problem = format!(
                 "the segment ends before the next one begins at offset {}",
@@ -157,11 +156,11 @@ impl LogCheck<'_> {
             report(Finding::new(path, problem, cannot_be_read(missing)).starting_at(missing.start));
         }
 
-        if !self.circumstances.is_running && !bases.is_empty() {
-            self.check_end(sofar.next_offset, report);
+        if !self.context.is_running && !bases.is_empty() {
+            self.check_end(state.next_offset, report);
         }
 
-        Ok(sofar.verified)
+        Ok(state.verified)
     }
 
     fn check_metadata(&self, report: &mut dyn FnMut(Finding)) {
@@ -208,7 +207,7 @@ impl LogCheck<'_> {
         match self.disk.read_to_end(&path) {
             Ok(bytes) if producers::snapshot::decode(&bytes).is_some() => {}
             // A running node writes snapshots in place, and deletes them.
-            _ if self.circumstances.is_running => {}
+            _ if self.context.is_running => {}
             Ok(_) => {
                 let consequence =
                     "the next start rebuilds the state of the producers from the batches";
@@ -229,7 +228,7 @@ impl LogCheck<'_> {
             high_watermark,
             log_start_offset,
             ..
-        } = self.circumstances;
+        } = self.context;
 
         let durable = recovery_point.max(high_watermark);
 
@@ -259,19 +258,19 @@ impl LogCheck<'_> {
         base: Offset,
         next_base: Option<Offset>,
         epochs: &[(LeaderEpoch, Offset)],
-        sofar: &mut ScanState,
+        state: &mut ScanState,
         report: &mut dyn FnMut(Finding),
         progress: &mut dyn FnMut(u64),
     ) {
         let path = self.folder.join(format!("{:020}.log", base.0));
-        let before = self.circumstances.is_running.then(|| sofar.clone());
+        let before = self.context.is_running.then(|| state.clone());
         for attempt in 1..=ATTEMPTS_MAX {
             let facts = || {
                 ["log", "index", "timeindex"]
                     .map(|suffix| self.disk.facts(&path.with_extension(suffix)).ok())
             };
             let facts_before = before.is_some().then(facts);
-            let checked = self.read_segment(&path, base, next_base, epochs, sofar, progress);
+            let checked = self.read_segment(&path, base, next_base, epochs, state, progress);
             let Some(before) = &before else {
                 match checked {
                     Ok(findings) => findings.into_iter().for_each(&mut *report),
@@ -286,7 +285,7 @@ impl LogCheck<'_> {
                 Ok(findings) if findings.is_empty() => return,
                 // Deleted meanwhile.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                    *sofar = ScanState {
+                    *state = ScanState {
                         next_offset: next_base.unwrap_or(base),
                         has_gaps: true,
                         ..before.clone()
@@ -309,7 +308,7 @@ impl LogCheck<'_> {
                         .for_each(&mut *report);
                     return;
                 }
-                _ => *sofar = before.clone(),
+                _ => *state = before.clone(),
             }
         }
     }
@@ -320,28 +319,29 @@ impl LogCheck<'_> {
         base: Offset,
         next_base: Option<Offset>,
         epochs: &[(LeaderEpoch, Offset)],
-        sofar: &mut ScanState,
+        state: &mut ScanState,
         progress: &mut dyn FnMut(u64),
     ) -> io::Result<Vec<Finding>> {
         // Opened first: a running node may add batches and their entries at any time.
-        let may_have_space = next_base.is_none() && !self.circumstances.is_clean;
+        let may_have_space = next_base.is_none() && !self.context.is_clean;
         let mut indexes = Indexes::open(&**self.disk, path, base, may_have_space)?;
         let file = self.disk.open(path, OpenMode::Read)?;
         let size = file.size_bytes()?;
         let end = Offset(base.0.saturating_add(RELATIVE_MAX + 1))
             .min(next_base.unwrap_or(Offset(i64::MAX)));
+
         let mut reading = SegmentScan {
             path: path.to_owned(),
             file: Arc::clone(&file),
             size,
             offsets: base..end,
             is_last: next_base.is_none(),
-            sofar,
+            state,
             findings: Vec::new(),
         };
 
-        if base < reading.sofar.next_offset {
-            let previous = reading.sofar.next_offset;
+        if base < reading.state.next_offset {
+            let previous = reading.state.next_offset;
             let problem = format!(
                 "the segment begins before the end of the previous one, which is at offset {previous}"
             );
@@ -351,11 +351,11 @@ impl LogCheck<'_> {
             );
         }
 
-        reading.sofar.next_offset = base;
-        reading.sofar.verified.segments += 1;
-        reading.sofar.verified.bytes += size;
+        reading.state.next_offset = base;
+        reading.state.verified.segments += 1;
+        reading.state.verified.bytes += size;
 
-        let mut epochs = EpochCheck::new(epochs, self.circumstances);
+        let mut epochs = EpochCheck::new(epochs, self.context);
         let mut walk = BatchWalk::new(file, 0, size, SWEEP_BYTES);
         let mut reported = 0;
         loop {
@@ -385,15 +385,16 @@ impl LogCheck<'_> {
                 Some(header) => has_right_crc(&*reading.file, walk.position(), header)?,
             };
 
-            let Some(header) = header.filter(|_| is_right) else {
-                indexes.ignore();
-
-                match reading.skip_damage(walk.position(), header, &self.circumstances)? {
-                    Some(next) => walk.seek(next),
-                    None => break,
+            let header = match header {
+                Some(header) if is_right => header,
+                damaged => {
+                    indexes.ignore();
+                    match reading.skip_damage(walk.position(), damaged, &self.context)? {
+                        Some(next) => walk.seek(next),
+                        None => break,
+                    }
+                    continue;
                 }
-
-                continue;
             };
 
             let position = walk.position();
@@ -405,13 +406,13 @@ impl LogCheck<'_> {
             } else {
                 None
             };
-            reading.sofar.transactions.note(&header, marker);
+            reading.state.transactions.note(&header, marker);
             indexes.note(position, &header)?;
 
-            if !reading.sofar.has_wrong_epoch
+            if !reading.state.has_wrong_epoch
                 && let Some(finding) = epochs.check(&header, self.folder)
             {
-                reading.sofar.has_wrong_epoch = true;
+                reading.state.has_wrong_epoch = true;
                 reading.report(finding);
             }
 
@@ -420,13 +421,13 @@ impl LogCheck<'_> {
 
         progress(size.saturating_sub(reported));
 
-        let is_sealed = next_base.is_some() || self.circumstances.is_clean;
+        let is_sealed = next_base.is_some() || self.context.is_clean;
         reading.findings.extend(indexes.finish(is_sealed)?);
         reading.note_end(next_base);
 
         let findings = reading.findings;
         let mut findings = limited(findings, path);
-        sofar
+        state
             .transactions
             .leave_segment(&**self.disk, path, &mut |finding| findings.push(finding))?;
 
@@ -436,11 +437,8 @@ impl LogCheck<'_> {
 
 /// Shortens a long list of findings.
 fn limited(mut findings: Vec<Finding>, path: &Path) -> Vec<Finding> {
-    if let Some(more) = findings
-        .len()
-        .checked_sub(FINDINGS_MAX)
-        .filter(|more| *more > 0)
-    {
+    if findings.len() > FINDINGS_MAX {
+        let more = findings.len() - FINDINGS_MAX;
         findings.truncate(FINDINGS_MAX);
         findings.push(Finding::new(
             path,
@@ -473,7 +471,7 @@ impl SegmentScan<'_> {
     fn check_batch(&mut self, position: u64, header: &BatchHeader, batch: &[u8]) {
         let first = Offset(header.base_offset);
         let last = Offset(header.last_offset());
-        let expected = self.sofar.next_offset;
+        let expected = self.state.next_offset;
         let found = |problem: String, consequence: String| {
             Finding::new(&self.path, problem, consequence)
                 .at(position)
@@ -495,10 +493,10 @@ impl SegmentScan<'_> {
             self.report(finding);
         }
 
-        self.sofar.has_gaps |= follows_gap(header, expected);
-        self.sofar.next_offset = last.plus(1).min(self.offsets.end).max(self.offsets.start);
-        self.sofar.verified.batches += 1;
-        self.sofar.verified.records += u64::try_from(header.record_count).unwrap_or(0);
+        self.state.has_gaps |= follows_gap(header, expected);
+        self.state.next_offset = last.plus(1).min(self.offsets.end).max(self.offsets.start);
+        self.state.verified.batches += 1;
+        self.state.verified.records += u64::try_from(header.record_count).unwrap_or(0);
     }
 
     /// Reports the damage at `position`, and returns the position of the next valid batch. `header` is that of a batch
@@ -507,21 +505,21 @@ impl SegmentScan<'_> {
         &mut self,
         position: u64,
         header: Option<BatchHeader>,
-        circumstances: &CheckContext,
+        context: &CheckContext,
     ) -> io::Result<Option<u64>> {
-        let expected = self.sofar.next_offset;
+        let expected = self.state.next_offset;
         let next = find_valid_batch(
             &self.file,
             position + 1..self.size,
             &(expected..self.offsets.end),
         )?;
 
-        if next.is_none() && self.is_last && circumstances.is_running {
+        if next.is_none() && self.is_last && context.is_running {
             // The node is writing here.
             return Ok(None);
         }
 
-        self.sofar.transactions.forget();
+        self.state.transactions.forget();
 
         let end = next.map_or(self.size, |next| next.position);
         let is_one_batch =
@@ -539,13 +537,12 @@ impl SegmentScan<'_> {
             format!("{} bytes contain no valid batch", end - position)
         };
 
-        let will_be_cut = !circumstances.is_clean
-            && !circumstances.is_running
-            && expected >= circumstances.recovery_point;
+        let will_be_cut =
+            !context.is_clean && !context.is_running && expected >= context.recovery_point;
         let consequence = match next {
             None if self.is_last => "the next start removes them from the log".to_owned(),
             Some(_) if will_be_cut => {
-                "the next start ends the log here, and keeps the rest in a file that ends in .damaged".to_owned()
+                "the next start ends the log here, and sets the rest aside in a file that ends in .damaged".to_owned()
             }
             next => {
                 let lost = expected..next.map_or(self.offsets.end, |next| Offset(next.header.base_offset));
@@ -561,9 +558,9 @@ impl SegmentScan<'_> {
 
         if let Some(FoundBatch { header, .. }) = next {
             // This gap is not one of compaction.
-            self.sofar.next_offset = Offset(header.base_offset);
+            self.state.next_offset = Offset(header.base_offset);
         } else if !self.is_last {
-            self.sofar.next_offset = self.offsets.end;
+            self.state.next_offset = self.offsets.end;
         }
 
         Ok(next.map(|next| next.position))
@@ -571,7 +568,7 @@ impl SegmentScan<'_> {
 
     /// Reports the messages of formats 0 and 1 that begin at `position`, and returns the position after them.
     fn skip_old_messages(&mut self, position: u64) -> io::Result<u64> {
-        let first = self.sofar.next_offset;
+        let first = self.state.next_offset;
         let mut at = position;
         let mut count = 0_u64;
         while let Some(size) =
@@ -583,12 +580,12 @@ impl SegmentScan<'_> {
             }
 
             let offset = i64::from_be_bytes(*message.first_chunk().expect("checked"));
-            self.sofar.next_offset = Offset(offset)
+            self.state.next_offset = Offset(offset)
                 .max(self.offsets.start)
                 .min(self.offsets.end.plus(-1))
                 .plus(1);
-            at = at + size as u64;
-            count = count + 1;
+            at += size as u64;
+            count += 1;
         }
 
         let problem = format!("{count} messages have format 0 or 1, which is not supported");
@@ -598,20 +595,20 @@ impl SegmentScan<'_> {
                 .at(position)
                 .starting_at(first),
         );
-        self.sofar.transactions.forget();
+        self.state.transactions.forget();
 
         Ok(at)
     }
 
     /// Notes offsets that are missing before the next segment.
     fn note_end(&mut self, next_base: Option<Offset>) {
-        let end = self.sofar.next_offset;
+        let end = self.state.next_offset;
         if let Some(next_base) = next_base.filter(|next| *next > end) {
-            self.sofar.has_gaps |= is_beyond_index(self.offsets.start, next_base);
-            self.sofar
+            self.state.has_gaps |= is_beyond_index(self.offsets.start, next_base);
+            self.state
                 .gap_between
                 .get_or_insert_with(|| (self.path.clone(), end..next_base));
-            self.sofar.transactions.forget();
+            self.state.transactions.forget();
         }
     }
 }
@@ -638,24 +635,19 @@ fn is_zero(file: &dyn DiskFile, bytes: Range<u64>) -> io::Result<bool> {
 /// Compares the epochs of the batches with the checkpoint.
 struct EpochCheck<'a> {
     entries: &'a [(LeaderEpoch, Offset)],
-    circumstances: CheckContext,
+    context: CheckContext,
 }
 
 impl<'a> EpochCheck<'a> {
-    fn new(entries: &'a [(LeaderEpoch, Offset)], circumstances: CheckContext) -> Self {
-        Self {
-            entries,
-            circumstances,
-        }
+    fn new(entries: &'a [(LeaderEpoch, Offset)], context: CheckContext) -> Self {
+        Self { entries, context }
     }
 
     fn check(&mut self, header: &BatchHeader, folder: &Path) -> Option<Finding> {
         let epoch = LeaderEpoch(header.partition_leader_epoch);
         let offset = Offset(header.base_offset);
-        while self
-            .entries
-            .get(1)
-            .is_some_and(|(_, start)| *start <= offset)
+        while let Some((_, start)) = self.entries.get(1)
+            && *start <= offset
         {
             self.entries = &self.entries[1..];
         }
@@ -676,7 +668,7 @@ impl<'a> EpochCheck<'a> {
             recovery_point,
             log_start_offset,
             ..
-        } = self.circumstances;
+        } = self.context;
 
         let latest = self.entries.last().map(|(epoch, _)| *epoch);
         // The checkpoint may lack the epochs of the newest batches. The next start adds them.
@@ -691,19 +683,19 @@ impl<'a> EpochCheck<'a> {
         }
 
         let path = folder.join("leader-epoch-checkpoint");
-        Some(match expected {
-            None if latest.is_none() => {
-                let problem = format!("the file lacks leader epoch {epoch}");
-                Finding::new(path, problem, "the next start takes the leader epochs from the batches")
-            }
-            _ => {
-                let expected = expected.map_or_else(|| "none".to_owned(), |epoch| epoch.to_string());
-                let problem = format!("the batch has leader epoch {epoch}, but the file says {expected}");
-                let consequence = "replicas may truncate their logs at the wrong offset. Delete the file while the node is shut down: \
-                                   the next start takes the leader epochs from the batches";
-                Finding::new(path, problem, consequence)
-            }
-        }
-        .starting_at(offset))
+        let finding = if expected.is_none() && latest.is_none() {
+            let problem = format!("the file lacks leader epoch {epoch}");
+            let consequence = "the next start takes the leader epochs from the batches";
+            Finding::new(path, problem, consequence)
+        } else {
+            let expected = expected.map_or_else(|| "none".to_owned(), |epoch| epoch.to_string());
+            let problem =
+                format!("the batch has leader epoch {epoch}, but the file says {expected}");
+            let consequence = "replicas may truncate their logs at the wrong offset. Delete the file while the node is shut down: \
+                the next start takes the leader epochs from the batches";
+            Finding::new(path, problem, consequence)
+        };
+
+        Some(finding.starting_at(offset))
     }
 }

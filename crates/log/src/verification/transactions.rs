@@ -41,7 +41,7 @@ pub(super) struct Transactions {
 }
 
 impl Transactions {
-    /// Begins with the transactions that are open at the start of the log, if a snapshot tells.
+    /// Begins with the transactions that are open at the start of the log, if a snapshot lists them.
     pub(super) fn new(disk: &dyn Disk, folder: &Path, start: Offset) -> Self {
         let snapshot = disk.read_to_end(&folder.join(format!("{:020}.snapshot", start.0)));
         let states = snapshot
@@ -77,6 +77,7 @@ impl Transactions {
             self.open.entry(producer_id).or_insert(offset);
             return;
         }
+
         let Some(marker) = marker else { return };
 
         match self.open.remove(&producer_id) {
@@ -125,6 +126,7 @@ impl Transactions {
                 report(damaged("the last entry is incomplete"));
                 break;
             }
+
             let Ok(entry) = AbortedTransaction::decode(entry) else {
                 report(damaged("the entry has an unknown version"));
                 break;

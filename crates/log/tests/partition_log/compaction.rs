@@ -70,7 +70,7 @@ fn content(log: &PartitionLog) -> (Vec<BatchHeader>, Vec<(i64, Keyed)>) {
             let header = BatchHeader::decode(&batch).unwrap();
             assert!(
                 header.last_offset() >= offset.0,
-                "{offset} is behind the batch at {}",
+                "{offset} is after the batch at {}",
                 header.base_offset
             );
 

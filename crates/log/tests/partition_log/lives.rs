@@ -538,7 +538,7 @@ impl Life {
             while let Some(header) = BatchHeader::decode_complete(&bytes).unwrap() {
                 assert!(
                     header.last_offset() >= offset.0,
-                    "{offset} is behind the batch at {}",
+                    "{offset} is after the batch at {}",
                     header.base_offset
                 );
 
@@ -652,7 +652,8 @@ proptest! {
         let mut life = Life::new(seed, settings);
         for (step, fails_after) in &steps {
             life.now += 30;
-            let fails_after = fails_after.filter(|_| !matches!(step, Step::Restart(_) | Step::Crash | Step::LosePower | Step::Move(_)));
+            let is_exempt = matches!(step, Step::Restart(_) | Step::Crash | Step::LosePower | Step::Move(_));
+            let fails_after = if is_exempt { None } else { *fails_after };
             life.disk.fail_after(fails_after);
             let taken = life.take(step);
             life.disk.fail_after(None);

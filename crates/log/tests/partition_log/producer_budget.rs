@@ -342,7 +342,7 @@ fn replay_keeps_recent_producers_and_open_transactions() {
     let disk = disk(1);
     let mut batches = vec![transactional(0, 0)];
 
-    // Those behind a recent batch are recent, too.
+    // Batches after a recent batch are recent, too.
     batches.extend((1..1040).map(|id| batch(id, 0, if id == 1000 { NOW } else { HOUR_AGO })));
     open(&disk, None).append_as_leader(&batches.iter().collect::<Vec<_>>(), LeaderEpoch(0), NOW);
 

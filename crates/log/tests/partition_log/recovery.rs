@@ -505,7 +505,7 @@ fn producer_state_survives_a_crash_and_a_clean_shutdown() {
             });
             let mut log = log.unwrap();
 
-            // A damaged one is removed, and written anew if a segment begins there.
+            // A damaged one is removed, and written again if a segment begins there.
             assert_eq!(names(&disk).contains(&newest), !(damaged && clean));
             assert!(append(&mut log, &Sent::by(9, 99, 1), 0).unwrap().duplicate);
             assert!(!append(&mut log, &Sent::by(9, 100, 1), 0).unwrap().duplicate);

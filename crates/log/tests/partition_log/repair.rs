@@ -165,8 +165,8 @@ fn repair(
         }
 
         let name = &options(disk, config()).topic_partition;
-        let mut keeper = directory.set_aside_writer(name, SetAsideCause::Replacement, NOW, 0);
-        log.replace_damaged(repair.finish()?, &mut keeper)?.unwrap();
+        let mut writer = directory.set_aside_writer(name, SetAsideCause::Replacement, NOW, 0);
+        log.replace_damaged(repair.finish()?, &mut writer)?.unwrap();
     }
 
     Ok(())

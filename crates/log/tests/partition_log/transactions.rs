@@ -27,8 +27,8 @@ pub(crate) type Keyed = (u8, u32);
 /// The folder of a copy that is to replace the log.
 const COPY: &str = "/elsewhere/orders-0.future";
 
-/// Reads from `start` like the Java client with `read_committed`, so many bytes at a time, and returns the records with
-/// their offsets. Also checks that a listing marks the batches which that client skips.
+/// Reads from `start` like the Java client with `read_committed`, this many bytes at a time, and returns the records
+/// with their offsets. Also checks that a listing marks the batches which that client skips.
 pub(crate) fn committed(log: &PartitionLog, start: i64, read_bytes: usize) -> Vec<(i64, Keyed)> {
     let reader = log.reader();
     let bound = reader.last_stable_offset(reader.log_end_offset());
@@ -142,7 +142,8 @@ pub(crate) fn standing(history: &[Entry], producer: i64) -> (i16, i32) {
         match entry {
             Entry::Record(by, _) if *by == producer => sequence += 1,
             Entry::Marker(by, _) if *by == producer && producer % 2 == 1 => {
-                (epoch, sequence) = (epoch + 1, 0)
+                epoch += 1;
+                sequence = 0;
             }
             _ => {}
         }
@@ -311,7 +312,8 @@ impl Life {
             }
             Step::Compact => {
                 flush(&mut self.log);
-                (self.flushed, self.compacted) = (self.end(), self.end());
+                self.flushed = self.end();
+                self.compacted = self.end();
                 compact(&mut self.log, &self.disk, BUFFER_BYTES, self.now).unwrap();
             }
             Step::Truncate(back) => {
@@ -369,9 +371,8 @@ impl Life {
         }
 
         for producer in self.log.producers() {
-            let start = self
-                .open_since(producer.producer_id.0)
-                .filter(|_| producer.producer_id.0 > 0);
+            let id = producer.producer_id.0;
+            let start = if id > 0 { self.open_since(id) } else { None };
             assert_eq!(
                 producer.transaction_start,
                 start.map(|start| Offset(start as i64))

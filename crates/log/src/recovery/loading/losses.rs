@@ -27,8 +27,8 @@ impl LogLoader<'_> {
         Some(self.synced[at])
     }
 
-    /// The offset below which damage is not taken for the end of the log. A power loss may have taken the evidence of a
-    /// known hole, which must not cost the records behind it.
+    /// The offset below which damage is not mistaken for the end of the log. A power loss may have taken the evidence
+    /// of a known hole, which must not cost the records after it.
     pub(super) fn durable_end(&self) -> Offset {
         self.recovery_point().max(self.known_holes_end)
     }
@@ -151,7 +151,7 @@ impl LogLoader<'_> {
                 topic_partition = %self.options.topic_partition,
                 first_offset = start.0,
                 last_offset = first.0 - 1,
-                "the oldest segments of the only replica are missing; the log now begins behind them"
+                "the oldest segments of the only replica are missing; the log now begins after them"
             );
         }
 
@@ -207,16 +207,13 @@ impl LogLoader<'_> {
         self.damage.remove_holes(&(offsets.end..Offset(i64::MAX)));
 
         for (at, segment) in segments.iter().enumerate() {
-            if self
-                .damage
-                .has_hole_in(&(segment.base_offset()..segment.next_offset()))
-            {
+            let covered = segment.base_offset()..segment.next_offset();
+            if self.damage.has_hole_in(&covered) {
                 let expected = ExpectedEpochs::around(segments, at, epochs.entries().to_vec());
                 let mut check = SegmentCheck::new(segment, expected, self.damage.clone())?;
                 check.advance(u64::MAX)?;
-                check
-                    .finish(&self.options.topic_partition)
-                    .apply_to(&mut self.damage);
+                let findings = check.finish(&self.options.topic_partition);
+                findings.apply_to(&mut self.damage);
             }
         }
 
