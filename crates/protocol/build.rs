@@ -116,7 +116,7 @@ struct Field {
     kind: String,
     versions: Versions,
     nullable: Versions,
-    /// Whether it is in [`NULL_AS_EMPTY`].
+    /// Whether the field is in [`NULL_AS_EMPTY`].
     is_null_empty: bool,
     tag: Option<u32>,
     tagged: Versions,
@@ -144,7 +144,7 @@ fn main() {
         fs::write(Path::new(&out).join(name), text).expect("OUT_DIR is writable")
     };
 
-    // Kafka's tables, and behind them what nodes of ours say to each other and store.
+    // Kafka's tables, and after them what nodes of ours say to each other and store.
     let with_own = |name: &str| {
         let mut lines = read(&schema.join(name));
         lines.extend(read(&schema.join(format!("own-{name}"))));

@@ -66,7 +66,7 @@ impl ServerConfig {
     }
 
     /// Whether this node keeps clients away from a resource that no ACL matches. Only then can the removal of a grant
-    /// never let anybody in.
+    /// never let anyone in.
     #[must_use]
     pub fn denies_without_acls(&self) -> bool {
         self.authorizer()

@@ -25,9 +25,9 @@ const SELECTORS: [&str; 6] = [
 /// Why a subscription is refused, with Kafka's message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientMetricsError {
-    /// INVALID_REQUEST.
+    /// A refusal with the error INVALID_REQUEST.
     Request(String),
-    /// INVALID_CONFIG.
+    /// A refusal with the error INVALID_CONFIG.
     Config(String),
 }
 
@@ -81,7 +81,7 @@ pub fn validate_client_metrics(
     Ok(())
 }
 
-/// `selector=regular expression`
+/// Whether a text has the form `selector=regular expression`.
 fn is_pattern(text: &str) -> bool {
     match text.split_once('=') {
         Some((selector, expression)) => {

@@ -32,7 +32,7 @@ impl ConfigOperation {
         }
     }
 
-    /// Kafka's name, in capitals.
+    /// Kafka's name of the operation, in capitals.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -72,7 +72,9 @@ pub fn change_list(
         let at = list.iter().position(|known| *known == entry);
         match (operation, at) {
             (ConfigOperation::Append, None) => list.push(entry),
-            (ConfigOperation::Subtract, Some(at)) => drop(list.remove(at)),
+            (ConfigOperation::Subtract, Some(at)) => {
+                list.remove(at);
+            }
             _ => {}
         }
     }
@@ -105,8 +107,12 @@ pub fn change_broker_settings(
     value: &str,
 ) -> Result<(), SettingError> {
     match operation {
-        ConfigOperation::Set => drop(settings.insert(name.to_owned(), value.to_owned())),
-        ConfigOperation::Delete => drop(settings.remove(name)),
+        ConfigOperation::Set => {
+            settings.insert(name.to_owned(), value.to_owned());
+        }
+        ConfigOperation::Delete => {
+            settings.remove(name);
+        }
         ConfigOperation::Append | ConfigOperation::Subtract => {
             let Some(property) = list_property(Scope::Broker, name) else {
                 return Err(match properties().find(Scope::Broker, name) {

@@ -17,7 +17,7 @@ pub struct ConfigSynonym {
     pub name: String,
     /// The value; `None` if it is sensitive.
     pub value: Option<String>,
-    /// The level.
+    /// The level at which the value is set.
     pub source: ConfigSource,
 }
 
@@ -28,19 +28,19 @@ pub struct DescribedConfig {
     pub name: String,
     /// The value; `None` if it is not set or sensitive.
     pub value: Option<String>,
-    /// Whether it cannot be changed dynamically.
+    /// Whether the property cannot be changed dynamically.
     pub read_only: bool,
-    /// Whether it has its default value. Version 0 of the response contains this instead of the source.
+    /// Whether the property has its default value. Version 0 of the response contains this instead of the source.
     pub is_default: bool,
     /// The level that the value comes from.
     pub source: ConfigSource,
-    /// Whether its value must not be disclosed.
+    /// Whether the value must not be disclosed.
     pub is_sensitive: bool,
     /// The values at all levels in order of precedence; empty unless requested.
     pub synonyms: Vec<ConfigSynonym>,
-    /// The type.
+    /// The type of the property.
     pub config_type: ConfigType,
-    /// One sentence; `None` unless requested.
+    /// A sentence that explains the property; `None` unless requested.
     pub documentation: Option<&'static str>,
 }
 
@@ -143,11 +143,10 @@ pub fn describe_new_topic(
             let set = layers.iter().flat_map(|(layer, source)| {
                 let of_layer = move |synonym: &crate::property::Synonym| {
                     let text = layer.get(synonym.name)?;
-                    let number = text.parse::<i64>().ok().filter(|_| synonym.factor != 1);
-                    let text = number.map_or_else(
-                        || text.clone(),
-                        |number| (number * synonym.factor).to_string(),
-                    );
+                    let text = match text.parse::<i64>() {
+                        Ok(number) if synonym.factor != 1 => (number * synonym.factor).to_string(),
+                        _ => text.clone(),
+                    };
                     Some((text, *source))
                 };
 
@@ -425,9 +424,10 @@ fn entry(
         is_sensitive,
         synonyms: if wanted.synonyms { layers } else { Vec::new() },
         config_type: property.map_or(ConfigType::Unknown, |property| property.config_type),
-        documentation: property
-            .filter(|_| wanted.documentation)
-            .map(|property| property.sentence),
+        documentation: match property {
+            Some(property) if wanted.documentation => Some(property.sentence),
+            _ => None,
+        },
     }
 }
 

@@ -51,7 +51,7 @@ const THREAD_POOLS: [&str; 4] = [
     "background.threads",
 ];
 
-/// The same for remote storage, which Kafka checks later.
+/// The thread counts of remote storage that can at most be halved or doubled. Kafka checks them later.
 const REMOTE_THREAD_POOLS: [&str; 4] = [
     "remote.log.reader.threads",
     "remote.log.manager.copier.thread.pool.size",
@@ -183,7 +183,7 @@ fn check_connection_overrides(settings: &BTreeMap<String, String>) -> Result<(),
     }
 }
 
-/// Rules that depend on the current configuration.
+/// Checks the rules that depend on the current configuration.
 fn check_changes(current: &ServerConfig, new: &ServerConfig) -> Result<(), DynamicSettingError> {
     let changes = |name: &str| current.value(name) != new.value(name);
     if changes("metric.reporters") {
@@ -294,7 +294,7 @@ fn check_cleaner_threads(
     }
 }
 
-/// Local retention must not exceed total retention, nor the copy lag local retention.
+/// Checks that local retention must not exceed total retention, nor the copy lag local retention.
 fn check_local_retention(current: &ServerConfig, new: &ServerConfig) -> Result<(), SettingError> {
     let limits = |config: &ServerConfig| {
         [

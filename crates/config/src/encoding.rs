@@ -3,18 +3,18 @@
 /// Why a file cannot be read as text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EncodingError {
-    /// It has the byte-order mark of UTF-32.
+    /// The file has the byte-order mark of UTF-32.
     #[error("the file is UTF-32: save it as UTF-8")]
     Utf32,
-    /// It claims to be UTF-8, but this line, counted from 1, is not.
+    /// The file claims to be UTF-8, but this line, counted from 1, is not.
     #[error(
         "the file has the byte-order mark of UTF-8, but line {0} is not UTF-8: save all of it as UTF-8"
     )]
     InvalidUtf8(usize),
-    /// It begins as UTF-16, but is not valid.
+    /// The file begins as UTF-16, but is not valid.
     #[error("the file is UTF-16 and damaged, or partly in another encoding: save it as UTF-8")]
     InvalidUtf16,
-    /// It contains zero bytes that are no part of UTF-16.
+    /// The file contains zero bytes that are no part of UTF-16.
     #[error(
         "the file contains zero bytes: it is not a text file, or parts of it have different encodings"
     )]
@@ -103,11 +103,12 @@ pub fn unicode_text(bytes: &[u8]) -> Result<String, EncodingError> {
 
 fn utf_16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, EncodingError> {
     let (pairs, rest) = bytes.as_chunks();
+    if !rest.is_empty() {
+        return Err(EncodingError::InvalidUtf16);
+    }
+
     let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
-    String::from_utf16(&units)
-        .ok()
-        .filter(|_| rest.is_empty())
-        .ok_or(EncodingError::InvalidUtf16)
+    String::from_utf16(&units).map_err(|_| EncodingError::InvalidUtf16)
 }
 
 #[cfg(test)]

@@ -84,7 +84,7 @@ impl Settings {
     }
 }
 
-/// `_` stands for a dot, `__` for an underscore, `___` for a hyphen.
+/// The property that a variable names: `_` stands for a dot, `__` for an underscore, `___` for a hyphen.
 fn property_name(variable: &str) -> String {
     variable
         .to_lowercase()
@@ -101,7 +101,7 @@ fn is_known(name: &str) -> bool {
         || name.starts_with("config.providers.")
 }
 
-/// `NAME://host:port` entries as `NAME://:port`.
+/// Turns `NAME://host:port` entries into `NAME://:port`.
 fn without_hosts(listeners: &str) -> String {
     let without_host = |entry: &str| {
         let parts = entry

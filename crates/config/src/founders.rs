@@ -37,10 +37,12 @@ impl ServerConfig {
     /// The id with which this node formats empty log directories (`cluster.id`). `None` without founders.
     #[must_use]
     pub fn id_of_founded_cluster(&self) -> Option<&str> {
-        self.static_values()
-            .get(CLUSTER_ID)
-            .map(|id| id.trim())
-            .filter(|_| !self.founders().is_empty())
+        let id = self.static_values().get(CLUSTER_ID)?;
+        if self.founders().is_empty() {
+            return None;
+        }
+
+        Some(id.trim())
     }
 }
 

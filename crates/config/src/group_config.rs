@@ -208,7 +208,7 @@ pub fn validate_group_configs(
         )));
     }
 
-    // As in Kafka, a range admits it.
+    // As in Kafka, a range admits NaN.
     if matches!(group_value(server, overrides, RETRY_BACKOFF_MULTIPLIER), Value::Double(factor) if factor.is_nan())
     {
         return Err(SettingError::Rule(format!(

@@ -12,8 +12,8 @@ pub fn string_hash(text: &str) -> u32 {
     })
 }
 
-/// Orders items as a map returns them that began with `buckets_min` buckets, a power of two, and received them in this
-/// order.
+/// Orders items as a Java map would return them that began with `buckets_min` buckets, a power of two, and received
+/// them in this order.
 #[must_use]
 pub fn in_buckets<T>(mut items: Vec<T>, buckets_min: usize, hash: impl Fn(&T) -> u32) -> Vec<T> {
     // The table grows when it is three quarters full.

@@ -1,8 +1,24 @@
-//! All properties of Kafka with their types, defaults and bounds; settings files; validated configurations.
+//! The configuration of nodes, topics, groups and mirrors: all properties of Kafka with their types, defaults and
+//! bounds, the settings files, and the rules between settings.
 //!
-//! [`Settings`] are the settings as written. [`ServerConfig`] is the resulting configuration of a node, [`TopicConfig`]
-//! that of a topic. `properties.tsv` describes the properties. This crate does no I/O: callers pass the contents of
-//! files.
+//! `properties.tsv` describes every property, and [`property`] reads it. Valid values and error messages are Kafka's,
+//! because tools and operators match on them.
+//!
+//! # From a file to a configuration
+//! [`Settings`] collects the settings as they were written in a file, in environment variables and on the command line,
+//! each with its [`Origin`]. [`Settings::resolve_references`] replaces the references to config providers.
+//! [`ServerConfig::resolve`] then parses the values and checks the rules, and returns either a [`ServerConfig`] or all
+//! errors at once.
+//!
+//! # Changes while a node runs
+//! [`validate_dynamic_settings`] checks a change of broker settings before it is stored, and [`DynamicConfig`] applies
+//! the stored settings over the static ones. [`TopicConfig`], [`ShareGroupConfig`] and [`StreamsGroupConfig`] apply the
+//! overrides of one topic or group to the broker's defaults. [`MirrorConfig`] has the settings of a mirror, and
+//! [`describe`] builds the entries of DescribeConfigs.
+//!
+//! # What this crate may not do
+//! It reads no file and no environment variable itself: callers pass the contents, or a [`ReferenceSource`]. Within the
+//! workspace, it depends only on `dohle-model`.
 
 mod authorizer;
 mod broker_values;

@@ -37,7 +37,7 @@ impl SecurityProtocol {
         }
     }
 
-    /// Kafka's name.
+    /// Kafka's name of the protocol.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -58,7 +58,7 @@ impl SecurityProtocol {
 /// The address that clients are told to connect to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AdvertisedAddress {
-    /// This address.
+    /// A fixed address.
     Address {
         /// A host name or IP address; IPv6 without brackets.
         host: String,
@@ -71,7 +71,7 @@ pub enum AdvertisedAddress {
         /// 0 stands for the port that the system assigns to the listener.
         port: u16,
     },
-    /// None: the listener is open, but not in `advertised.listeners`.
+    /// No address: the listener is open, but not in `advertised.listeners`.
     Nowhere,
 }
 
@@ -89,9 +89,9 @@ impl fmt::Display for AdvertisedAddress {
 /// A listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
-    /// Its name, in upper case.
+    /// The name of the listener, in upper case.
     pub name: String,
-    /// Its security protocol.
+    /// The security protocol of the listener.
     pub protocol: SecurityProtocol,
     /// The host name or IP address to listen on, IPv6 without brackets; `None` for all interfaces. A host name stands
     /// for all its addresses: `localhost` means 127.0.0.1 and ::1 if the system has both.
@@ -149,7 +149,7 @@ pub(crate) enum ListenerError {
     UnknownProtocol(String),
 }
 
-/// `NAME://host:port`.
+/// An entry of the form `NAME://host:port`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Endpoint {
     pub(crate) name: String,
@@ -214,7 +214,7 @@ pub(crate) fn parse_endpoints(
     Ok(endpoints)
 }
 
-/// Two listeners can only share a port if one has an IPv4 and the other an IPv6 address.
+/// Checks that two listeners only share a port if one has an IPv4 and the other an IPv6 address.
 fn check_ports(endpoints: &[Endpoint], shown: &str) -> Result<(), ListenerError> {
     let mut by_port: BTreeMap<u16, Vec<&Endpoint>> = BTreeMap::new();
     for endpoint in endpoints.iter().filter(|endpoint| endpoint.port != 0) {

@@ -20,7 +20,7 @@ const MIB: usize = 1 << 20;
 enum Share {
     /// A fraction of the limit, as its numerator and denominator. The budget is a size in bytes.
     Bytes(usize, usize),
-    /// One item for so many bytes of the limit. The budget is a number of items.
+    /// One item for this many bytes of the limit. The budget is a number of items.
     OneFor(usize),
 }
 

@@ -61,7 +61,7 @@ pub enum MirrorConfigError {
         "The settings of a mirror are limited to {VALUE_BYTES_MAX} bytes each, and {SETTINGS_BYTES_MAX} in total"
     )]
     TooLarge,
-    /// A setting does not take its value.
+    /// A setting does not accept its value.
     #[error("Invalid value for configuration {name}: {reason}")]
     Invalid {
         /// The setting.
@@ -215,7 +215,7 @@ impl MirrorConfig {
         self.groups_include.matches(id) && !self.groups_exclude.matches(id)
     }
 
-    /// The patterns of `topics.exclude` that match none of the names, apart from those of its default.
+    /// The patterns of `topics.exclude` that match none of the names, except for the default ones.
     pub fn unmatched_topic_exceptions<'a>(
         &self,
         names: impl Iterator<Item = &'a str>,
@@ -227,7 +227,7 @@ impl MirrorConfig {
             .collect()
     }
 
-    /// The same for `groups.exclude`.
+    /// Like [`Self::unmatched_topic_exceptions`], for `groups.exclude`.
     pub fn unmatched_group_exceptions<'a>(&self, ids: impl Iterator<Item = &'a str>) -> Vec<&str> {
         self.groups_exclude
             .unmatched(ids)

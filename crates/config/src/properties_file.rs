@@ -9,18 +9,18 @@ use crate::slips::slip_in_entry;
 /// A key and its value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Entry {
-    /// The line where it begins, from 1.
+    /// The line where the entry begins, from 1.
     pub line: usize,
     /// The key, with escapes resolved.
     pub key: String,
     /// The value, with escapes resolved; whitespace at its end is kept.
     pub value: String,
-    /// Whether it contains a `\u` without four hexadecimal digits: Java refuses such a file.
+    /// Whether the entry contains a `\u` without four hexadecimal digits: Java refuses such a file.
     pub is_malformed: bool,
     /// Whether a backslash before a letter or digit disappeared from the value or turned it into a control character,
     /// as in `C:\kafka\temp`.
     pub has_lost_backslash: bool,
-    /// Whether only blanks follow its last backslash, which was probably meant to continue the line.
+    /// Whether only blanks follow the entry's last backslash, which was probably meant to continue the line.
     pub has_blank_after_backslash: bool,
 }
 
@@ -103,7 +103,7 @@ fn parse(units: &[u16]) -> Vec<Entry> {
     entries
 }
 
-/// Lines end with LF, CR or both.
+/// Splits a text into lines, which end with LF, CR or both.
 fn natural_lines(units: &[u16]) -> impl Iterator<Item = &[u16]> {
     let mut rest = Some(units);
     std::iter::from_fn(move || {

@@ -37,9 +37,9 @@ const SCOPES: [(&str, Scope); 7] = [
 /// The default of a property.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DefaultValue {
-    /// None: the property must be set.
+    /// No default: the property must be set.
     Required,
-    /// None: the property is null.
+    /// No default: the property is null.
     Null,
     /// This value.
     Text(&'static str),
@@ -74,15 +74,15 @@ impl UpdateMode {
 /// How far Dohle supports a property.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Support {
-    /// As in Kafka.
+    /// The property works as in Kafka.
     Yes,
-    /// Not yet. A value other than the default causes a warning.
+    /// The property is not supported yet. A value other than the default causes a warning.
     NotYet {
         /// What is missing.
         why: &'static str,
     },
-    /// Not yet, and ignoring it would endanger security, roles or durability: a node does not start with a value other
-    /// than the default.
+    /// The property is not supported yet, and ignoring it would endanger security, roles or durability: a node does not
+    /// start with a value other than the default.
     Refused {
         /// What is missing.
         why: &'static str,
@@ -101,31 +101,31 @@ pub struct Synonym {
 /// One property.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Property {
-    /// The kind of resource it belongs to.
+    /// The kind of resource that the property belongs to.
     pub scope: Scope,
-    /// Its name in Kafka.
+    /// The name of the property in Kafka.
     pub name: &'static str,
-    /// Its type.
+    /// The type of the property.
     pub config_type: ConfigType,
-    /// Its default.
+    /// The default of the property.
     pub default: DefaultValue,
     /// The valid values.
     pub valid: Validator,
     /// The valid values as text; `-` if all are valid.
     pub valid_text: &'static str,
-    /// `high`, `medium` or `low`.
+    /// The importance: `high`, `medium` or `low`.
     pub importance: &'static str,
-    /// How it can be changed.
+    /// How the property can be changed.
     pub update_mode: UpdateMode,
     /// The broker properties that provide the default of a topic or group property; the first that is set counts.
     pub synonyms: Vec<Synonym>,
-    /// Whether listings leave it out unless it is set.
+    /// Whether listings leave the property out unless it is set.
     pub is_internal: bool,
-    /// Whether Apache Kafka lacks it. Storing it in the metadata needs `dohle.version`.
+    /// Whether Apache Kafka lacks the property. Storing it in the metadata needs `dohle.version`.
     pub is_own: bool,
-    /// How far Dohle supports it.
+    /// How far Dohle supports the property.
     pub served: Support,
-    /// Its meaning, in one sentence.
+    /// The meaning of the property, in one sentence.
     pub sentence: &'static str,
 }
 
@@ -152,7 +152,7 @@ impl Property {
         }
     }
 
-    /// Whether its value must never be disclosed.
+    /// Whether the value of the property must never be disclosed.
     #[must_use]
     pub fn is_sensitive(&self) -> bool {
         self.config_type == ConfigType::Password
@@ -260,7 +260,7 @@ impl PropertyTable {
     }
 }
 
-/// The table.
+/// The table of all properties.
 pub fn properties() -> &'static PropertyTable {
     static TABLE: OnceLock<PropertyTable> = OnceLock::new();
 
@@ -291,7 +291,7 @@ pub fn own_setting(scope: Scope, name: &str) -> Option<&'static Property> {
 }
 
 /// Whether a setting of a topic, a group or a broker came with Kafka 4.4. Kafka 4.3 refuses to change the settings of a
-/// topic or a group that has such a one.
+/// topic or a group that has such a setting.
 #[must_use]
 pub fn is_unknown_to_kafka_4_3(name: &str) -> bool {
     const BEGINNINGS: [&str; 4] = [

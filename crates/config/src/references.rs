@@ -21,7 +21,7 @@ pub trait ReferenceSource {
     /// Reads a file.
     ///
     /// # Errors
-    /// Why it cannot be read.
+    /// If the file cannot be read.
     fn file(&self, path: &Path) -> std::io::Result<Vec<u8>>;
 
     /// Reads an environment variable.
@@ -107,11 +107,11 @@ enum Provider {
     Variable { allowed: Option<String> },
 }
 
-/// What a provider does to its texts, according to `param.escape`. Kafka inserts them as they are.
+/// What a provider does to the texts that it resolves, according to `param.escape`. Kafka inserts them as they are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Escape {
     Nothing,
-    /// They stand between quotes in a JAAS module, to which a password with a quote could otherwise add users.
+    /// The texts stand between quotes in a JAAS module, to which a password with a quote could otherwise add users.
     Jaas,
 }
 
@@ -175,7 +175,7 @@ impl Settings {
             )),
         }
 
-        // They are not settings of the node.
+        // The classes and parameters of providers are not settings of the node.
         self.entries.retain(|name, _| !is_detail(name));
 
         let mut errors = Vec::new();
@@ -351,7 +351,7 @@ pub(crate) fn entries(list: &str) -> impl Iterator<Item = &str> {
         .filter(|entry| !entry.is_empty())
 }
 
-/// `classes` lists the allowed ones, unless all are.
+/// Creates a provider. `classes` lists the allowed classes, unless all are allowed.
 fn provider(
     name: &str,
     settings: &BTreeMap<String, String>,

@@ -18,7 +18,7 @@ pub(crate) const BACKUP_TOPICS: &str = "remote.log.backup.topics";
 /// The property with the prefix of the bucket's settings, and its default.
 pub(crate) const BUCKET_PREFIX: (&str, &str) =
     ("remote.log.storage.manager.impl.prefix", "rsm.config.");
-/// The same for Kafka's metadata manager.
+/// The property with the prefix of the settings of Kafka's metadata manager, and its default.
 pub(crate) const METADATA_PREFIX: (&str, &str) =
     ("remote.log.metadata.manager.impl.prefix", "rlmm.config.");
 
@@ -199,7 +199,8 @@ impl Limits {
         }
     }
 
-    /// Local retention must not exceed total retention. `prefix` is `log.` for the names of a broker's properties.
+    /// Checks that local retention does not exceed total retention. `prefix` is `log.` for the names of a broker's
+    /// properties.
     pub(crate) fn check_retention(self, prefix: &str) -> Result<(), SettingError> {
         let Self {
             unit,
@@ -229,7 +230,7 @@ impl Limits {
         )))
     }
 
-    /// The copy lag must not exceed local retention.
+    /// Checks that the copy lag does not exceed local retention.
     pub(crate) fn check_copy_lag(self, prefix: &str) -> Result<(), SettingError> {
         let Self { unit, lag, .. } = self;
         let local = self.local_retention();

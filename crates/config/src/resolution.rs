@@ -41,8 +41,8 @@ pub(crate) use roles::parse_voter;
 
 /// The properties that are supported for single listeners.
 const SERVED_OF_LISTENERS: [&str; 2] = ["max.connections", "max.connection.creation.rate"];
-/// The beginnings of the names of properties that secure a listener. Those that are supported for all of them are for
-/// single ones.
+/// The beginnings of the names of properties that secure a listener. A property that is supported for all listeners is
+/// also supported for single ones.
 const SECURING: [&str; 3] = ["ssl.", "sasl.", "connections.max.reauth.ms"];
 
 /// The properties that listeners are made of.
@@ -159,9 +159,11 @@ impl<'a> Resolution<'a> {
             let is_dynamic = matches!(setting.origin, Origin::Dynamic { .. });
             let warns = is_dynamic || self.warns_of_file;
             let of_brokers_that_run = || {
-                properties()
-                    .find(Scope::BrokerDynamic, name)
-                    .filter(|_| is_dynamic)
+                if is_dynamic {
+                    properties().find(Scope::BrokerDynamic, name)
+                } else {
+                    None
+                }
             };
 
             if let Some(property) = properties().find(Scope::Broker, name) {
@@ -232,15 +234,16 @@ impl<'a> Resolution<'a> {
                     "-" => format!(" (expected {})", property.config_type.name()),
                     valid => format!(" (expected {} {valid})", property.config_type.name()),
                 };
-                let slip = slip
-                    .iter()
-                    .filter(|_| !is_dynamic)
-                    .map(|slip| format!("; {slip}"))
-                    .collect::<String>();
+                let slip = match &slip {
+                    Some(slip) if !is_dynamic => format!("; {slip}"),
+                    _ => String::new(),
+                };
                 self.refuse(name, format!("{error}{allowed}{slip}"));
             }
             Ok(value) => {
-                if let Some(slip) = slip.as_ref().filter(|_| is_dynamic || self.warns_of_file) {
+                if let Some(slip) = &slip
+                    && (is_dynamic || self.warns_of_file)
+                {
                     self.warnings.push(format!("{origin}: {name}: {slip}"));
                 }
 
@@ -774,8 +777,9 @@ impl<'a> Resolution<'a> {
 
         let mut lowered = Vec::new();
         let config = config.within_memory(&mut lowered);
-        self.warnings
-            .extend(lowered.into_iter().filter(|_| self.warns_of_file));
+        if self.warns_of_file {
+            self.warnings.extend(lowered);
+        }
 
         Ok((config, self.warnings))
     }

@@ -106,7 +106,7 @@ pub(crate) struct DerivedFields {
 pub(crate) struct Sources {
     /// The static settings.
     pub(crate) file: Arc<Settings>,
-    /// The same by name, including `node.id` and `broker.id` if only one of them is set.
+    /// The static settings by name, including `node.id` and `broker.id` if only one of them is set.
     pub(crate) static_values: BTreeMap<String, String>,
     /// The dynamic settings.
     pub(crate) layers: DynamicLayers,

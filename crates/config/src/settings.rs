@@ -26,25 +26,26 @@ pub enum Origin {
     },
     /// An environment variable.
     Variable {
-        /// Its name.
+        /// The name of the variable.
         name: String,
     },
     /// An option of the command line.
     Option {
-        /// Its name, including the dashes.
+        /// The name of the option, including the dashes.
         name: &'static str,
     },
     /// The defaults of a node without a settings file.
     BuiltIn,
     /// A dynamic setting.
     Dynamic {
-        /// A description of its level.
+        /// A description of the level of the setting.
         layer: &'static str,
     },
 }
 
 impl Origin {
-    /// Settings of a higher rank replace those of a lower rank, also under another name for the same setting.
+    /// The rank of this origin. Settings of a higher rank replace those of a lower rank, also under another name for
+    /// the same setting.
     fn rank(&self) -> u8 {
         match self {
             Self::BuiltIn => 0,
@@ -77,7 +78,7 @@ impl fmt::Display for Origin {
 pub struct Setting {
     /// The text, without surrounding whitespace.
     pub value: String,
-    /// Where it was written.
+    /// Where the value was written.
     pub origin: Origin,
     /// A likely mistake in the way it is written, explained.
     pub slip: Option<String>,
@@ -135,7 +136,7 @@ impl std::error::Error for ConfigErrors {}
 
 /// The property that limits the free space which producers leave on a disk.
 pub const RESERVE_MAX: &str = "log.dir.reserve.max.bytes";
-/// Its value on a developer's machine, whose disk is often nearly full: 64 MiB.
+/// The value of [`RESERVE_MAX`] on a developer's machine, whose disk is often nearly full: 64 MiB.
 pub const SMALL_RESERVE: &str = "67108864";
 
 /// The defaults of a single node without a settings file. Groups and transactions could not start with Kafka's.
@@ -156,7 +157,7 @@ pub struct Settings {
     /// Settings that could not be read, by name.
     pub(crate) errors: Vec<(String, ConfigError)>,
     pub(crate) file: Option<String>,
-    /// Known once the references are resolved.
+    /// The config providers. They are known once the references are resolved.
     pub(crate) providers: Providers,
 }
 
@@ -215,7 +216,8 @@ impl Settings {
         let is_only_voter =
             voters.all(|voter| parse_voter(voter).is_ok_and(|(id, ..)| Some(id) == node_id));
 
-        // An address does not tell whose it is. A single one is usually that of a standalone controller itself.
+        // An address does not show which node it belongs to. A single one is usually that of a standalone controller
+        // itself.
         let has_several_addresses = list("controller.quorum.bootstrap.servers").count() > 1;
         let joins_others =
             list("controller.quorum.auto.join.enable").any(|it| it.eq_ignore_ascii_case("true"));

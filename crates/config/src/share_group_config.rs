@@ -15,11 +15,11 @@ pub const DEAD_LETTER_SETTINGS: &str = "errors.deadletterqueue.";
 /// The setting of a group that names its dead-letter topic.
 pub(crate) const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
-/// The setting of a group with the first pause between two deliveries.
+/// The setting of a group with the first delay between two deliveries.
 pub(crate) const RETRY_BACKOFF: &str = "share.retry.backoff.ms";
-/// The setting with the longest one.
+/// The setting of a group with the longest delay between two deliveries.
 pub(crate) const RETRY_BACKOFF_MAX: &str = "share.retry.backoff.max.ms";
-/// The setting with their growth.
+/// The setting of a group with the factor by which these delays grow.
 pub(crate) const RETRY_BACKOFF_MULTIPLIER: &str = "share.retry.backoff.multiplier";
 
 /// The settings of a share group: its own overrides within the broker's bounds, then the broker's settings.
@@ -41,7 +41,7 @@ pub struct ShareGroupConfig {
     pub record_lock_duration: Duration,
     /// `share.renew.acknowledge.enable`
     pub renew_acknowledge_enable: bool,
-    /// `share.retry.backoff.ms`; zero for no pauses.
+    /// `share.retry.backoff.ms`; zero for no delays.
     pub retry_backoff: Duration,
     /// `share.retry.backoff.max.ms`
     pub retry_backoff_max: Duration,

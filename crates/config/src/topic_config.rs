@@ -55,7 +55,7 @@ pub struct ThrottledReplicas {
 }
 
 impl ThrottledReplicas {
-    /// From `*`, or from entries of the form `partition:broker`.
+    /// Parses `*`, or entries of the form `partition:broker`.
     fn of(entries: &[String]) -> Self {
         let replica = |entry: &String| {
             let (partition, broker) = entry.split_once(':')?;
@@ -237,7 +237,7 @@ impl TopicConfig {
         .cmp(&limits(self))
     }
 
-    /// The same without the exception for tiered topics.
+    /// Like [`Self::resolve`], but without the exception for tiered topics.
     pub(crate) fn as_set(defaults: &Self, overrides: &BTreeMap<String, String>) -> Self {
         let mut config = defaults.clone();
         for (name, text) in overrides {

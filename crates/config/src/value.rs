@@ -9,19 +9,19 @@ use std::time::Duration;
 /// Why a value has the wrong type or is not among the valid ones, in Kafka's words.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum ValueError {
-    /// It is not a BOOLEAN.
+    /// The value is not a BOOLEAN.
     #[error("Expected value to be either true or false")]
     NotBoolean,
-    /// It is not a number of this type.
+    /// The value is not a number of this type.
     #[error("Not a number of type {}", .0.name())]
     NotNumber(ConfigType),
-    /// It is below this minimum.
+    /// The value is below this minimum.
     #[error("Value must be at least {0}")]
     TooLow(f64),
-    /// It is above this maximum.
+    /// The value is above this maximum.
     #[error("Value must be no more than {0}")]
     TooHigh(f64),
-    /// It fails a validator that has a message of its own.
+    /// The value fails a validator that has a message of its own.
     #[error("{0}")]
     Other(String),
 }
@@ -235,16 +235,16 @@ pub enum Validator {
     Any,
     /// Numbers from `min` to `max`, or without an upper bound.
     Range {
-        /// Inclusive.
+        /// The lowest valid number.
         min: f64,
-        /// Inclusive.
+        /// The highest valid number.
         max: Option<f64>,
     },
     /// Integers from `min` to `max`, and one value outside this range.
     RangeOr {
-        /// Inclusive.
+        /// The lowest number of the range.
         min: i64,
-        /// Inclusive.
+        /// The highest number of the range.
         max: i64,
         /// The additional value.
         or: i64,
@@ -452,10 +452,10 @@ fn iso_duration(text: &str) -> Option<Duration> {
 /// Adds up one or more numbers, each followed by one of `units`, which come in order and with their lengths in seconds.
 fn duration_parts(mut text: &str, units: &[(char, u64)]) -> Option<Duration> {
     let number = |digits: &str| {
-        digits
-            .parse::<u64>()
-            .ok()
-            .filter(|_| !digits.starts_with('+'))
+        if digits.starts_with('+') {
+            return None;
+        }
+        digits.parse::<u64>().ok()
     };
 
     let mut total = (!text.is_empty()).then_some(Duration::ZERO)?;

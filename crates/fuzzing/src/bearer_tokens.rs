@@ -21,7 +21,7 @@ const TOKEN: &str = "TOKEN";
 const ISSUER: u8 = 1;
 const STRANGER: u8 = 2;
 
-/// The keys are in a file.
+/// A network that reaches nothing, because the keys are in a file.
 #[derive(Debug)]
 struct NoNetwork;
 
@@ -90,7 +90,7 @@ fn verdicts(data: &[u8]) -> [bool; 2] {
             );
             let message = String::from_utf8_lossy(message).replace(TOKEN, &token);
 
-            // A validator that has read its keys would pause before it reads them again.
+            // A validator that has read its keys would wait before it reads them again.
             let verdict = validator(keys).validate(message.as_bytes()).await;
             verdict
                 .inspect(|bearer| assert!(!bearer.user.is_empty() && !bearer.lifetime.is_zero()))

@@ -4,7 +4,7 @@ use dohle_model::{LeaderEpoch, Offset, PartitionIndex, TopicId, Uuid};
 use dohle_tiering::encoding::{seal, unseal};
 use dohle_tiering::{ChunkEntry, Manifest, RemoteSegment, SegmentId, SegmentIndex, Tail};
 
-/// Whatever decodes must come back from its encoding, and must be usable.
+/// Runs the target. Whatever decodes must come back from its encoding, and must be usable.
 pub fn run(data: &[u8]) {
     let kinds = [Manifest::KIND, Manifest::KIND_OF_BACKUP];
     for manifest in kinds

@@ -3,6 +3,9 @@
 //! The targets are used in two ways. `fuzz/` runs them with libFuzzer for any length of time. The test of this crate
 //! takes seconds and needs no special compiler: it runs them with their seeds, the inputs that a fuzzer has found on
 //! this machine, and reproducible [mutations](mutation) of both.
+//!
+//! Each module except [`mutation`] is one target, with the functions `run` and `seeds`, and [`TARGETS`] lists them all.
+//! This crate depends on every crate that parses external bytes, and none of those may depend on it.
 #![expect(clippy::missing_panics_doc, reason = "targets panic by design")]
 
 pub mod bearer_tokens;

@@ -33,12 +33,12 @@ pub fn run(data: &[u8]) {
         .expect("a simulated disk can create directories");
 
     for name in NAMES {
-        let Some((size, behind)) = rest.split_first_chunk::<2>() else {
+        let Some((size, after_size)) = rest.split_first_chunk::<2>() else {
             break;
         };
 
         let (content, next) =
-            behind.split_at(usize::from(u16::from_be_bytes(*size)).min(behind.len()));
+            after_size.split_at(usize::from(u16::from_be_bytes(*size)).min(after_size.len()));
         disk.replace_file(&directory.join(name), content)
             .expect("a simulated disk has free space");
         rest = next;

@@ -13,11 +13,12 @@ use serde_json::Value;
 
 use crate::record_formats::check;
 
-/// It occurs in no text, and in none of the recorded descriptors.
+/// Separates the parts of the input. It occurs in no text, and in none of the recorded descriptors.
 const SEPARATOR: u8 = 0xfd;
 const AVRO: u8 = 0;
 const PROTOBUF_SOURCE: u8 = 1;
-/// The input has the descriptor without its Base64, so that mutations keep that valid.
+/// The type of schema for a Protobuf descriptor. The input has the descriptor without its Base64, so that mutations
+/// keep that valid.
 const PROTOBUF_DESCRIPTOR: u8 = 2;
 const JSON: u8 = 3;
 /// What the recorded Protobuf schemas import. Avro ignores the name of a reference.

@@ -22,7 +22,7 @@ use dohle_share_coordinator::{
 
 const GROUP: &str = "group";
 const TOPIC: TopicId = TopicId(Uuid([1; 16]));
-/// No record can fence this leader.
+/// A leader epoch that no record can fence.
 const LEADER_EPOCH: LeaderEpoch = LeaderEpoch(i32::MAX);
 
 /// One topic with one partition, and a state topic with one partition.

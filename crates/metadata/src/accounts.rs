@@ -7,11 +7,11 @@ use rpds::RedBlackTreeMapSync;
 /// A SCRAM credential: what a server needs to verify a password without knowing it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ScramCredential {
-    /// Makes equal passwords look different.
+    /// The salt, which makes equal passwords look different.
     pub salt: Vec<u8>,
-    /// Verifies the client.
+    /// The key that verifies the client.
     pub stored_key: Vec<u8>,
-    /// Proves to the client that the server knows the credential.
+    /// The key that proves to the client that the server knows the credential.
     pub server_key: Vec<u8>,
     /// How often the password was hashed.
     pub iterations: i32,
@@ -32,13 +32,13 @@ pub type QuotaEntity = Vec<(String, Option<String>)>;
 /// Users, quotas and delegation tokens. Clones share their data.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Accounts {
-    /// By name, and Kafka's code of the mechanism: 1 for SCRAM-SHA-256, 2 for SCRAM-SHA-512.
+    /// The SCRAM credentials, by user name and Kafka's code of the mechanism: 1 for SCRAM-SHA-256, 2 for SCRAM-SHA-512.
     pub(crate) credentials: RedBlackTreeMapSync<(String, i8), ScramCredential>,
     /// The limits of each entity, by property.
     pub(crate) quotas: RedBlackTreeMapSync<QuotaEntity, RedBlackTreeMapSync<String, f64>>,
     /// An index of `quotas`.
     pub(crate) quota_table: QuotaTable,
-    /// By token id.
+    /// The delegation tokens, by id.
     pub(crate) tokens: RedBlackTreeMapSync<String, DelegationTokenRecord>,
 }
 

@@ -6,12 +6,12 @@ use dohle_protocol::records::metadata::{BucketRecord, MetadataRecord};
 use crate::features::has_bucket_guards;
 use crate::{Image, Replay, ReplayError};
 
-/// The last two tokens. Each is stored here before it is written to the bucket, which so has one of them.
+/// The last two tokens. Each is stored here before it is written to the bucket, so the bucket has one of them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BucketTokens {
-    /// `None` until the first one is made.
+    /// The latest token. `None` until the first one is made.
     pub current: Option<Uuid>,
-    /// What the bucket had when the current one was made. `None` if it had no token.
+    /// The token that the bucket had when the current one was made. `None` if it had no token.
     pub previous: Option<Uuid>,
 }
 
@@ -22,7 +22,7 @@ impl BucketTokens {
         stored == self.current || stored == self.previous
     }
 
-    /// The record that stores them.
+    /// The record that stores the tokens.
     #[must_use]
     pub fn to_record(self) -> MetadataRecord {
         let token = self.current.unwrap_or(Uuid::ZERO);

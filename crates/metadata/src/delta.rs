@@ -17,7 +17,7 @@ use crate::topic_image::{PartitionImage, TopicImage};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ChangedKeys {
     pub(crate) topics: BTreeSet<TopicId>,
-    /// For those of `topics` that were not touched as a whole.
+    /// The touched partitions of those `topics` that were not touched as a whole.
     partitions: BTreeMap<TopicId, BTreeSet<PartitionIndex>>,
     pub(crate) topic_configs: BTreeSet<TopicName>,
     pub(crate) brokers: BTreeSet<BrokerId>,
@@ -40,7 +40,7 @@ impl ChangedKeys {
         self.topics.iter().copied()
     }
 
-    /// The partitions of `topic` that were created or changed, ordered by index. It is free if there are none.
+    /// The partitions of `topic` that were created or changed, ordered by index. This costs nothing if there are none.
     pub fn partitions_of<'a>(
         &'a self,
         topic: &'a TopicImage,
@@ -150,12 +150,18 @@ impl ChangedKeys {
 
         for resource in image.configs.keys() {
             match resource {
-                ConfigResource::Topic(name) => drop(touched.topic_configs.insert(name.clone())),
-                ConfigResource::Broker(id) => drop(touched.broker_configs.insert(*id)),
-                ConfigResource::ClientMetrics(name) => {
-                    drop(touched.client_metrics.insert(name.clone()))
+                ConfigResource::Topic(name) => {
+                    touched.topic_configs.insert(name.clone());
                 }
-                ConfigResource::Group(name) => drop(touched.group_configs.insert(name.clone())),
+                ConfigResource::Broker(id) => {
+                    touched.broker_configs.insert(*id);
+                }
+                ConfigResource::ClientMetrics(name) => {
+                    touched.client_metrics.insert(name.clone());
+                }
+                ConfigResource::Group(name) => {
+                    touched.group_configs.insert(name.clone());
+                }
             }
         }
 

@@ -24,9 +24,9 @@ use crate::{ControllerImage, Image, Replay, ReplayError};
 /// The process of a controller whose stop has been admitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoppingProcess {
-    /// It is only a controller.
+    /// The process is only a controller.
     Controller,
-    /// It is a broker as well.
+    /// The process is a broker as well.
     Combined,
 }
 
@@ -225,7 +225,7 @@ impl Replay {
         self.dohle_state().balance_run.apply(record)
     }
 
-    /// To be called when the registration of a broker is replaced or removed.
+    /// Forgets the partition budget of a broker. To be called when the registration of a broker is replaced or removed.
     pub(crate) fn end_partition_budget(&mut self, broker: BrokerId) {
         if self
             .to
@@ -237,7 +237,8 @@ impl Replay {
         }
     }
 
-    /// To be called when the registration of a controller is replaced or removed.
+    /// Forgets the admitted stop of a controller. To be called when the registration of a controller is replaced or
+    /// removed.
     pub(crate) fn end_admitted_stop(&mut self, controller_id: i32) {
         if self
             .to

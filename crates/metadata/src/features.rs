@@ -66,7 +66,7 @@ pub const BUCKET_GUARDS_FROM: i16 = 3;
 /// The level of `metadata.version` from which log directories can be cordoned.
 const CORDONED_DIRECTORIES_FROM: i16 = 30;
 
-/// The level of `metadata.version` from which registrations tell that a broker is shutting down (KIP-841).
+/// The level of `metadata.version` from which registrations report that a broker is shutting down (KIP-841).
 const SHUTDOWN_STATE_FROM: i16 = 7;
 
 /// The level of `metadata.version` from which registrations tell brokers with ZooKeeper apart (KIP-866).
@@ -138,7 +138,7 @@ pub const REMOTE_STORAGE: (&str, FeatureRange) =
 pub const RETAINS_DELETES: (&str, FeatureRange) =
     ("dohle.retains.deletes", FeatureRange { min: 0, max: 1 });
 
-/// Marks the registration of a broker that tells where its logs end while their partitions have no leader.
+/// Marks the registration of a broker that reports where its logs end while their partitions have no leader.
 pub const REPORTS_LOGS: (&str, FeatureRange) =
     ("dohle.reports.logs", FeatureRange { min: 0, max: 1 });
 

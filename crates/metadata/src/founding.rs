@@ -23,18 +23,18 @@ const SETTING: &str = "quorum.founding";
 pub struct Founding {
     /// A random id.
     pub id: Uuid,
-    /// How the quorum came by it.
+    /// How the quorum got this identity.
     pub kind: FoundingKind,
 }
 
-/// How a quorum came by its identity.
+/// How a quorum got its identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FoundingKind {
-    /// Its first metadata had it.
+    /// The first metadata of the quorum had the identity.
     New,
-    /// An earlier release or Apache Kafka has founded it, so a node may have its metadata without the identity.
+    /// An earlier release or Apache Kafka has founded the quorum, so a node may have its metadata without the identity.
     Late,
-    /// `dohle recover` has made it from the metadata of another quorum.
+    /// `dohle recover` has made the quorum from the metadata of another quorum.
     Rebuilt(Rebuild),
 }
 
@@ -43,14 +43,14 @@ pub enum FoundingKind {
 pub struct Rebuild {
     /// The id of the cluster's first founding. Zero if the surviving metadata had none.
     pub origin: Uuid,
-    /// The first offset of the metadata. Those of earlier quorums are lower.
+    /// The first offset of the metadata. The offsets of earlier quorums are lower.
     pub offset: i64,
-    /// The leader epoch of each partition until its first election. Those of earlier quorums are lower.
+    /// The leader epoch of each partition until its first election. The epochs of earlier quorums are lower.
     pub leader_epoch: LeaderEpoch,
 }
 
 impl Founding {
-    /// `None` unless the quorum was rebuilt.
+    /// Where the history of the quorum begins. `None` unless the quorum was rebuilt.
     #[must_use]
     pub fn rebuild(self) -> Option<Rebuild> {
         match self.kind {
@@ -72,7 +72,7 @@ impl Founding {
         TopicId(Uuid(std::array::from_fn(|at| id.0.0[at] ^ self.id.0[at])))
     }
 
-    /// The record that stores it.
+    /// The record that stores the founding.
     #[must_use]
     pub fn to_record(self) -> MetadataRecord {
         let (resource_type, resource_name) = FOUNDING_RESOURCE.type_and_name();
@@ -124,16 +124,16 @@ impl fmt::Display for Founding {
     }
 }
 
-/// What a node has of a founding.
+/// What a node knows of a founding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FoundingState {
-    /// It does not tell, because it runs an earlier release or Apache Kafka.
+    /// The node does not report its founding, because it runs an earlier release or Apache Kafka.
     Untold,
-    /// It has no committed metadata.
+    /// The node has no committed metadata.
     Empty,
-    /// It has metadata without an identity.
+    /// The node has metadata without an identity.
     Unnamed,
-    /// It has metadata of this founding.
+    /// The node has metadata of this founding.
     Named(Founding),
 }
 
@@ -231,7 +231,7 @@ impl Image {
         Founding::parse(self.configs.get(&FOUNDING_RESOURCE)?.get(SETTING)?)
     }
 
-    /// What a node with this metadata has of a founding.
+    /// What a node with this metadata knows of a founding.
     #[must_use]
     pub fn founding_state(&self) -> FoundingState {
         match self.founding() {

@@ -72,7 +72,7 @@ impl Image {
         self.metadata_offset
     }
 
-    /// The same metadata at a later entry that changes nothing.
+    /// Returns the same metadata at a later entry that changes nothing.
     #[must_use]
     pub fn at(&self, metadata_offset: i64) -> Self {
         Self {
@@ -147,7 +147,7 @@ impl Image {
         &self.partition_counts
     }
 
-    /// The partitions without a leader, in the order of [`Self::partitions`]. Free if there are none.
+    /// The partitions without a leader, in the order of [`Self::partitions`]. Costs nothing if there are none.
     pub fn leaderless_partitions(
         &self,
     ) -> impl Iterator<Item = (&Arc<TopicImage>, PartitionIndex, &PartitionImage)> {

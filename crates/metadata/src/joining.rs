@@ -29,7 +29,7 @@ impl fmt::Display for Obstacle {
     }
 }
 
-/// Whether a broker has registered as one of Dohle's. Those of Dohle's first release, which cannot join, look like
+/// Whether a broker has registered as one of Dohle's. Brokers of Dohle's first release, which cannot join, look like
 /// Kafka's.
 #[must_use]
 pub fn is_dohle_broker(broker: &BrokerImage) -> bool {
@@ -71,7 +71,7 @@ pub fn is_tiered(image: &Image, topic: &TopicName) -> bool {
         .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 
-/// The obstacle that a broker's own tiered storage is.
+/// The obstacle that a broker's own tiered storage presents.
 #[must_use]
 pub fn remote_storage_obstacle() -> Obstacle {
     Obstacle {
@@ -82,7 +82,7 @@ pub fn remote_storage_obstacle() -> Obstacle {
     }
 }
 
-/// The obstacle that these tiered topics are, or `None` if there are none.
+/// The obstacle that these tiered topics present, or `None` if there are none.
 #[must_use]
 pub fn tiering_obstacle(topics: &[&str]) -> Option<Obstacle> {
     let more = if topics.len() > NAMED_MAX {

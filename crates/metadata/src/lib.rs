@@ -1,10 +1,20 @@
-//! Cluster metadata: an immutable [`Image`], the [`Delta`] between two images, and the [`Replay`] of records that turns
-//! one image into the next. No async, no IO, no clock: the same records give the same image on every node.
+//! The metadata of a cluster: its brokers, topics, settings, ACLs and features, and the replay of the records that
+//! change them.
 //!
-//! All changes are expressed in Kafka's metadata records, and three of our own ([`dohle_state`], [`mirrors`],
-//! [`bucket_tokens`]). A record
-//! that is unknown, belongs to an unsupported feature, or contradicts the image causes a [`ReplayError`]. The node must
-//! then stop, because its view of the cluster would differ from that of the other nodes.
+//! An [`Image`] is the metadata as of one entry of the metadata log. It never changes, and its clones share their data.
+//!
+//! # The way of one entry
+//! [`Replay::new`] starts from the current image, [`Replay::apply`] applies each record of the entry to a copy, and
+//! [`Replay::finish`] returns a [`Delta`]: the image before, the image after, and the [`ChangedKeys`] that show readers
+//! where to look. A snapshot is a list of the same records ([`Image::to_records`], [`Image::from_records`]).
+//!
+//! All changes are expressed in Kafka's metadata records, and in three of our own ([`dohle_state`], [`mirrors`],
+//! [`bucket_tokens`]). A record that is unknown, belongs to an unsupported feature, or contradicts the image causes a
+//! [`ReplayError`]. The node must then stop, because its view of the cluster would differ from that of the other nodes.
+//!
+//! # What this crate may not do
+//! It has no async code, no I/O and no clock, so the same records give the same image on every node. Which records are
+//! written is decided in `dohle-controller`.
 
 mod accounts;
 mod broker_image;

@@ -25,7 +25,8 @@ impl MirrorCopy {
     /// The value in UpdateMirror with which a mirror takes over an ACL that this cluster has already.
     pub const ADOPTED: &str = "adopted";
 
-    /// Its key in the metadata and in UpdateMirror: fields between spaces, with `%25` for `%` and `%20` for a space.
+    /// The key of the copy in the metadata and in UpdateMirror: fields between spaces, with `%25` for `%` and `%20` for
+    /// a space.
     #[must_use]
     pub fn key(&self) -> String {
         let escape = |text: &str| text.replace('%', "%25").replace(' ', "%20");
@@ -60,7 +61,7 @@ impl MirrorCopy {
         }
     }
 
-    /// `None` unless [`Self::key`] gives this text.
+    /// Parses a key. `None` unless [`Self::key`] gives this text.
     #[must_use]
     pub fn from_key(key: &str) -> Option<Self> {
         let mut fields = key
@@ -94,7 +95,7 @@ impl MirrorCopy {
         (copy.key() == key).then_some(copy)
     }
 
-    /// Its value in a cluster, whoever has set it. That of an ACL is empty.
+    /// The value of the copy in a cluster, no matter who has set it. The value of an ACL is empty.
     #[must_use]
     pub fn value_in(&self, image: &Image) -> Option<String> {
         match self {
@@ -107,7 +108,7 @@ impl MirrorCopy {
         }
     }
 
-    /// The group whose setting it is.
+    /// The group whose setting this is, if it is the setting of a group.
     #[must_use]
     pub fn group(&self) -> Option<&str> {
         if let Self::GroupConfig(group, _) = self {

@@ -36,18 +36,18 @@ pub const RETENTION_LIMITS: [&str; 3] =
 /// A mirror.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MirrorImage {
-    /// Its name.
+    /// The name of the mirror.
     pub name: String,
     /// Whether new topics, ACLs and quotas follow. Each topic has a state of its own.
     pub state: MirrorState,
-    /// Nothing is copied from a cluster with another id.
+    /// The id of the source cluster. Nothing is copied from a cluster with another id.
     pub source_cluster_id: String,
-    /// Its settings, in which secrets are references to config providers.
+    /// The settings of the mirror, in which secrets are references to config providers.
     pub configs: BTreeMap<String, String>,
 }
 
 impl MirrorImage {
-    /// The entry that creates or replaces it. One with the state 0 removes it.
+    /// The entry that creates or replaces the mirror. An entry with the state 0 removes it.
     #[must_use]
     pub fn to_entry(&self) -> MirrorEntry {
         let Self {
@@ -74,34 +74,35 @@ impl MirrorImage {
 /// A topic that is or was mirrored. This outlasts the mirror, because a reversal and unclean leaders need it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MirrorTopic {
-    /// Its mirror. Empty once that is deleted.
+    /// The name of the topic's mirror. Empty once the mirror is deleted.
     pub mirror_name: String,
-    /// Its state.
+    /// The state of the topic.
     pub state: MirrorState,
-    /// When it was created, paused or resumed, or began to stop, in milliseconds since 1970.
+    /// When the topic was created, paused or resumed, or began to stop, in milliseconds since 1970.
     pub changed_at_ms: i64,
-    /// The cluster of its records.
+    /// The id of the cluster that the records come from.
     pub source_cluster_id: String,
-    /// Its id there. Zero if the source has no ids.
+    /// The id of the topic in the source cluster. Zero if the source has no ids.
     pub source_topic_id: TopicId,
-    /// Copied batches have lower leader epochs, and the mirrored partitions have at least this one.
+    /// The base epoch. Copied batches have lower leader epochs, and the mirrored partitions have at least this one.
     pub base_epoch: LeaderEpoch,
-    /// It has all records that the source had at this time, or else the copy began then. Milliseconds since 1970.
+    /// The topic has all records that the source had at this time, or else the copy began then. In milliseconds since
+    /// 1970.
     pub complete_at_ms: i64,
     /// Whether the first copy has reached the end of the source.
     pub has_caught_up: bool,
-    /// Whether diverged partitions recover by themselves until it has caught up, as confirmed for a reversal.
+    /// Whether diverged partitions recover by themselves until the topic has caught up, as confirmed for a reversal.
     pub may_truncate: bool,
-    /// Whether this cluster was its source before, and so has the originals of the other cluster's ACLs.
+    /// Whether this cluster was the source of the topic before, and so has the originals of the other cluster's ACLs.
     pub is_reversed: bool,
-    /// Whether its own retention applies instead of the log start offsets of the source.
+    /// Whether the topic's own retention applies instead of the log start offsets of the source.
     pub has_own_retention: bool,
-    /// The sum of the offsets at which the copied records end, once it is stopped. Otherwise -1.
+    /// The sum of the offsets at which the copied records end, once the topic is stopped. Otherwise -1.
     pub mirrored_end_sum: i64,
 }
 
 impl MirrorTopic {
-    /// The entry that creates or replaces it.
+    /// The entry that creates or replaces the mirror topic.
     #[must_use]
     pub fn to_entry(&self, id: TopicId) -> TopicEntry {
         TopicEntry {
@@ -138,19 +139,20 @@ impl MirrorTopic {
         })
     }
 
-    /// Whether it has kept a limit of its retention at a reversal. Its mirror then only raises that.
+    /// Whether the topic has kept a limit of its retention at a reversal. Its mirror then only raises that.
     #[must_use]
     pub fn keeps_setting(&self, name: &str) -> bool {
         self.is_reversed && self.has_own_retention && RETENTION_LIMITS.contains(&name)
     }
 
-    /// Whether only the log start offsets of the source delete its records.
+    /// Whether only the log start offsets of the source delete the records of the topic.
     #[must_use]
     pub fn follows_log_start(&self) -> bool {
         self.state.follows_source() && !self.has_own_retention
     }
 
-    /// Whether its own retention deletes nothing. A paused topic would not learn that the source has raised a limit.
+    /// Whether the topic's own retention deletes nothing. A paused topic would not learn that the source has raised a
+    /// limit.
     #[must_use]
     pub fn suspends_retention(&self) -> bool {
         self.follows_log_start() || (self.is_reversed && self.state == MirrorState::Paused)
@@ -160,7 +162,7 @@ impl MirrorTopic {
 /// The last failure of a mirror partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MirrorFailure {
-    /// Its cause.
+    /// The cause of the failure.
     pub cause: MirrorFailureCause,
     /// Where the log ends after a recovery.
     pub recovery_offset: Offset,
@@ -171,7 +173,7 @@ pub struct MirrorFailure {
 }
 
 impl MirrorFailure {
-    /// The entry that creates or replaces it. One with the cause 0 removes it.
+    /// The entry that creates or replaces the failure. An entry with the cause 0 removes it.
     #[must_use]
     pub fn to_entry(&self, topic: TopicId, index: PartitionIndex) -> FailureEntry {
         let (cause, is_damaged) = self.cause.to_stored();
@@ -193,7 +195,8 @@ pub struct Mirrors {
     by_name: RedBlackTreeMapSync<String, MirrorImage>,
     topics: RedBlackTreeMapSync<TopicId, MirrorTopic>,
     failures: RedBlackTreeMapSync<(TopicId, PartitionIndex), MirrorFailure>,
-    /// In ascending order of their ends. They outlast the mirror, because a coordinator may be down until then.
+    /// The truncations of each partition, in ascending order of their ends. They outlast the mirror, because a
+    /// coordinator may be down until then.
     truncations: RedBlackTreeMapSync<(TopicId, PartitionIndex), Vec<Truncation>>,
     copies: RedBlackTreeMapSync<String, RedBlackTreeSetSync<String>>,
     read_only: RedBlackTreeSetSync<TopicId>,
@@ -540,7 +543,7 @@ pub fn truncation_record(
 }
 
 impl Delta {
-    /// The truncations that it adds.
+    /// The truncations that this change adds.
     #[must_use]
     pub fn new_truncations(&self) -> Truncations {
         let before = &self.from.mirrors.truncations;
@@ -703,7 +706,7 @@ impl Replay {
         Ok(())
     }
 
-    /// To be called when a topic is deleted.
+    /// Forgets the mirror state of a topic. To be called when a topic is deleted.
     pub(crate) fn end_mirror_topic(&mut self, id: TopicId) {
         let mirrors = &mut self.to.mirrors;
         mirrors.remove_failures(id);

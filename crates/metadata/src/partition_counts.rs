@@ -1,4 +1,4 @@
-//! Sums over all partitions. Replay keeps them, so that nobody has to walk the whole cluster to learn that there is
+//! Sums over all partitions. Replay keeps them, so that no caller has to walk the whole cluster to learn that there is
 //! nothing to do.
 
 use std::collections::BTreeMap;
@@ -12,9 +12,9 @@ use crate::topic_image::PartitionImage;
 pub struct PartitionCounts {
     /// All partitions.
     pub all: usize,
-    /// Those without a leader.
+    /// The partitions without a leader.
     pub leaderless: usize,
-    /// Those that their first replica does not lead, including those without a leader.
+    /// The partitions that their first replica does not lead, including those without a leader.
     pub imbalanced: usize,
     /// The partitions that each broker leads.
     pub leaders: BrokerCounts,
@@ -24,7 +24,7 @@ pub struct PartitionCounts {
     pub complete_replicas: BrokerCounts,
 }
 
-/// A number for each broker. Those for which it is zero are missing.
+/// A number for each broker. Brokers for which it is zero are missing.
 pub type BrokerCounts = BTreeMap<BrokerId, usize>;
 
 impl PartitionCounts {

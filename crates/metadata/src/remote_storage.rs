@@ -32,14 +32,14 @@ const EXPIRED_MAX: usize = 100;
 pub struct BucketClaim {
     /// The folder, without a slash at its end.
     pub folder: String,
-    /// It is 0 for the cluster that has begun the folder, and higher for each one that was restored from it.
+    /// The generation: 0 for the cluster that has begun the folder, and higher for each one that was restored from it.
     pub generation: u32,
     /// Whether the cluster must leave the folder unchanged.
     pub is_read_only: bool,
 }
 
 impl BucketClaim {
-    /// The record that stores it.
+    /// The record that stores the claim.
     #[must_use]
     pub fn to_record(&self) -> MetadataRecord {
         let access = if self.is_read_only {

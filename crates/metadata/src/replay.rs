@@ -111,7 +111,7 @@ impl Replay {
             MetadataRecord::Bucket(record) => self.set_bucket_tokens(record),
             MetadataRecord::ProducerIds(record) => self.give_producer_ids(record),
             // The first has no content. The second concerns a ZooKeeper migration, which every
-            // KRaft cluster has behind it.
+            // KRaft cluster has completed or never needed.
             MetadataRecord::NoOp(_) | MetadataRecord::ZkMigrationState(_) => Ok(()),
             // Each entry is applied as a whole, so no change ever spans several entries.
             MetadataRecord::BeginTransaction(_) => {
@@ -611,12 +611,18 @@ impl Replay {
             ConfigResource::Topic(name) if self.to.topic(name).is_none() => {
                 return Err(ReplayError::UnknownTopicName(record.resource_name.clone()));
             }
-            ConfigResource::Topic(name) => drop(self.touched.topic_configs.insert(name.clone())),
-            ConfigResource::Broker(id) => drop(self.touched.broker_configs.insert(*id)),
-            ConfigResource::ClientMetrics(name) => {
-                drop(self.touched.client_metrics.insert(name.clone()))
+            ConfigResource::Topic(name) => {
+                self.touched.topic_configs.insert(name.clone());
             }
-            ConfigResource::Group(name) => drop(self.touched.group_configs.insert(name.clone())),
+            ConfigResource::Broker(id) => {
+                self.touched.broker_configs.insert(*id);
+            }
+            ConfigResource::ClientMetrics(name) => {
+                self.touched.client_metrics.insert(name.clone());
+            }
+            ConfigResource::Group(name) => {
+                self.touched.group_configs.insert(name.clone());
+            }
         }
 
         let mut configs = self
@@ -628,7 +634,9 @@ impl Replay {
 
         match &record.value {
             Some(value) => configs.insert_mut(record.name.clone(), value.clone()),
-            None => drop(configs.remove_mut(&record.name)),
+            None => {
+                configs.remove_mut(&record.name);
+            }
         }
 
         if configs.is_empty() {

@@ -54,9 +54,9 @@ pub struct PartitionImage {
     pub leader: Option<BrokerId>,
     /// Whether the leader still has to recover.
     pub leader_recovery_state: LeaderRecoveryState,
-    /// Incremented at every election.
+    /// The leader epoch, incremented at every election.
     pub leader_epoch: LeaderEpoch,
-    /// Incremented at every change of the partition.
+    /// The partition epoch, incremented at every change of the partition.
     pub partition_epoch: PartitionEpoch,
     /// Replicas outside the ISR that have every committed record, and lead if the ISR is empty (KIP-966).
     pub eligible_leader_replicas: Vec<BrokerId>,

@@ -31,11 +31,12 @@ integer_id!(
     Offset(i64)
 );
 integer_id!(
-    /// Incremented with each new leader of a partition. Leaders write it to every batch they append (KIP-101).
+    /// The epoch of a leader, incremented with each new leader of a partition. Leaders write it to every batch they
+    /// append (KIP-101).
     LeaderEpoch(i32)
 );
 integer_id!(
-    /// Incremented with each change to a partition's leader or ISR.
+    /// The epoch of a partition, incremented with each change to a partition's leader or ISR.
     PartitionEpoch(i32)
 );
 integer_id!(
@@ -51,7 +52,7 @@ integer_id!(
     ProducerEpoch(i16)
 );
 integer_id!(
-    /// Incremented with each completed join phase of a classic group.
+    /// The generation of a group, incremented with each completed join phase of a classic group.
     GenerationId(i32)
 );
 

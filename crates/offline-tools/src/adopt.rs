@@ -107,7 +107,8 @@ pub(crate) fn adopt(
     Ok(())
 }
 
-/// Dohle would refuse to start, and the quorum would lack a voter until it is released again.
+/// Checks that the controller's address is known. Otherwise Dohle would refuse to start, and the quorum would lack a
+/// voter until it is released again.
 pub(crate) fn check_own_address(config: &ServerConfig) -> anyhow::Result<()> {
     let has_host = config
         .controller_listeners
@@ -220,7 +221,7 @@ pub(crate) fn finalize(
 pub(crate) struct LockedDirectories {
     /// The node with the id of its metadata log directory.
     pub(crate) replica: ReplicaKey,
-    /// Those in `log.dirs` that were not closed cleanly.
+    /// The directories in `log.dirs` that were not closed cleanly.
     unclean: Vec<PathBuf>,
     pub(crate) locked: Vec<LogDirectory>,
 }

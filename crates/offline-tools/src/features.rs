@@ -92,10 +92,10 @@ fn check(name: &str, level: i16) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// `metadata.version=30 (4.3-IV0)`, or for other features only the number.
+/// Formats a level: `metadata.version=30 (4.3-IV0)`, or for other features only the number.
 fn shown(name: &str, level: i16) -> String {
-    match level_name(level).filter(|_| name == METADATA_VERSION) {
-        Some(release) => format!("{name}={level} ({release})"),
-        None => format!("{name}={level}"),
+    match level_name(level) {
+        Some(release) if name == METADATA_VERSION => format!("{name}={level} ({release})"),
+        _ => format!("{name}={level}"),
     }
 }

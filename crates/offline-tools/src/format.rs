@@ -173,7 +173,8 @@ fn initial_features(config: &ServerConfig, options: &FormatOptions) -> anyhow::R
     Ok(new_cluster)
 }
 
-/// The level follows from the kind of the quorum, so the option can only confirm it.
+/// Checks the requested level of `kraft.version`. The level follows from the kind of the quorum, so the option can only
+/// confirm it.
 fn check_kraft_version(config: &ServerConfig, level: i16) -> anyhow::Result<()> {
     let is_dynamic = config.static_voters.is_empty();
 
@@ -212,7 +213,7 @@ fn choose_voters(
             bail!("You can only use --standalone on a controller.");
         }
 
-        // It does not found a quorum if it becomes a controller later.
+        // The node does not found a quorum if it becomes a controller later.
         new_cluster.set_founders(Vec::new());
         return Ok(DirectoryId(randomness.uuid()));
     }
@@ -275,7 +276,11 @@ fn parse_voters(text: &str, config: &ServerConfig) -> anyhow::Result<Vec<(Replic
             let (id, rest) = entry.split_once('@')?;
             let (address, directory_id) = rest.rsplit_once(':')?;
             let (host, port) = address.rsplit_once(':')?;
-            let port = port.parse::<u16>().ok().filter(|_| !host.is_empty())?;
+            if host.is_empty() {
+                return None;
+            }
+
+            let port = port.parse::<u16>().ok()?;
             let host = host
                 .trim_start_matches('[')
                 .trim_end_matches(']')

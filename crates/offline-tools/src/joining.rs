@@ -232,12 +232,12 @@ impl JoinReport {
             .is_some_and(|it| it.voters.iter().all(|it| it.voter_id != config.node_id.0));
 
         if config.roles.controller && is_observer {
-            let note = "This controller is not a voter, so it cannot be converted. Make it one, or format it anew once the voters run Dohle.";
+            let note = "This controller is not a voter, so it cannot be converted. Make it one, or format it again once the voters run Dohle.";
             self.notes.push(note.to_owned());
         } else if config.roles.controller && adopt::check_own_address(config).is_err() {
             let remedy = "Name its host in listeners or advertised.listeners.";
             self.refuse(
-                "The settings do not tell at which address the other controllers reach this one.",
+                "The settings do not say at which address the other controllers reach this one.",
                 remedy,
             );
         }

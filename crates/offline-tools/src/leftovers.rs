@@ -69,7 +69,7 @@ pub(crate) fn remove(
     Ok(())
 }
 
-/// One batch, so that the group is never without its records.
+/// Appends a repair as one batch, so that the group is never without its records.
 fn append(log: &mut PartitionLog, repair: &[RawRecord]) -> anyhow::Result<()> {
     let mut batch = BatchBuilder::default();
     let now_ms = LiveClock.now_ms();

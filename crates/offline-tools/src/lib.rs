@@ -1,8 +1,21 @@
-//! `dohle storage`, the counterpart of `kafka-storage.sh`, and the check of the log directories before a node starts.
-//! Output that scripts may parse is the same as Kafka's. `dohle recover` is here, too, as far as it works on files.
+//! The commands that work on the files of a node, not through its listeners.
 //!
-//! The commands work on the files of a node, not through its listeners. The binary passes in the configuration and the
-//! metadata store.
+//! - [`run`] runs a [`StorageCommand`] of `dohle storage`, the counterpart of `kafka-storage.sh`. It formats, verifies,
+//!   splits and merges log directories, and hands them over between Apache Kafka and Dohle. Output that scripts may
+//!   parse is the same as Kafka's.
+//! - [`recover()`] runs a [`RecoverCommand`]: the part of `dohle recover` that inspects and repairs stopped nodes.
+//! - [`restore`] makes a new cluster from a bucket.
+//! - [`JoinReport`] is the part of `dohle check-join` that reads a node's files.
+//! - [`log_directories`] checks the log directories before a node starts.
+//!
+//! # The way of one command
+//! The binary parses the command line, and passes in a function that loads the configuration and one that opens the
+//! metadata store ([`OpenStore`]). A command such as `adopt` then locks the log directories, so that no node starts
+//! meanwhile, checks its conditions, and only then writes. After an error of the disk, it can be repeated.
+//!
+//! # What this crate may not do
+//! It depends neither on the broker nor on RocksDB. The formats of the logs and of the metadata belong to `dohle-log`
+//! and `dohle-quorum`.
 
 mod adopt;
 mod features;

@@ -19,7 +19,7 @@ const ROOT: u32 = 0;
 /// `meta.properties`. That includes what a refused command leaves: the lock file, and the files of opening the store.
 ///
 /// # Errors
-/// That of the command, or else the disk's.
+/// The error of the command, or else that of the disk.
 pub(crate) fn keep(
     directory: &Path,
     command: impl FnOnce() -> anyhow::Result<()>,
@@ -43,9 +43,9 @@ pub(crate) fn keep(
     }))
 }
 
-/// The owner may change the tree meanwhile, to get files of root from elsewhere. So this works relative to open
-/// folders, follows no symbolic link, and leaves files alone that have a second name. It opens no other file, because
-/// closing one would release its lock.
+/// Gives a file or a tree to `owner`. The owner may change the tree meanwhile, to get files of root from elsewhere. So
+/// this works relative to open folders, follows no symbolic link, and leaves files alone that have a second name. It
+/// opens no other file, because closing one would release its lock.
 fn give(folder: BorrowedFd<'_>, name: &OsStr, owner: &Metadata) -> io::Result<()> {
     let facts = match statat(folder, name, AtFlags::SYMLINK_NOFOLLOW) {
         Err(Errno::NOENT) => return Ok(()),

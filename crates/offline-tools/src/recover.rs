@@ -39,14 +39,14 @@ What may be lost:
 
 /// The operator of a command.
 pub struct Terminal<'a> {
-    /// Their answers.
+    /// The answers of the operator.
     pub input: &'a mut dyn BufRead,
-    /// What they see.
+    /// What the operator sees.
     pub out: &'a mut dyn Write,
 }
 
 impl Terminal<'_> {
-    /// Returns false for a dry run.
+    /// Asks the operator for a confirmation. Returns false for a dry run.
     ///
     /// # Errors
     /// If the operator does not agree.
@@ -282,8 +282,8 @@ fn plan_rebuild(
         )
     })?;
 
-    if let Some((host, port)) =
-        (machine.running_controller)(config).filter(|_| !options.ignore_running)
+    if let Some((host, port)) = (machine.running_controller)(config)
+        && !options.ignore_running
     {
         bail!(
             "the controller at {host}:{port} accepts connections. Stop all controllers first: those with metadata could go \

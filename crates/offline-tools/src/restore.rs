@@ -41,11 +41,11 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// The cluster that is to be made.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// Its id, which differs from that of the former cluster.
+    /// The id of the new cluster, which differs from that of the former cluster.
     pub cluster_id: String,
-    /// Its brokers and their racks.
+    /// The brokers of the new cluster, and their racks.
     pub brokers: Vec<(BrokerId, Option<String>)>,
-    /// Whether it becomes the owner of the bucket. Otherwise it only reads there.
+    /// Whether the new cluster becomes the owner of the bucket. Otherwise it only reads there.
     pub takes_over: bool,
     /// Whether to go on if objects are missing or damaged.
     pub accepts_damage: bool,
@@ -78,7 +78,8 @@ pub struct Restored {
 /// Makes a controller with empty log directories the only voter of a new cluster. Progress is written to `out`.
 ///
 /// # Errors
-/// If it is refused, or the bucket or the disk fails. The message is for the user, and the call can be repeated.
+/// If the restore is refused, or the bucket or the disk fails. The message is for the user, and the call can be
+/// repeated.
 pub async fn restore(
     node: &NewNode<'_>,
     source: &Source,

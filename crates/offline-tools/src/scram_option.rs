@@ -34,7 +34,7 @@ fn parse_lines(
             continue;
         }
 
-        // Nobody could log in with a password that was misread.
+        // No user could log in with a password that was misread.
         ensure!(
             !line.contains(char::REPLACEMENT_CHARACTER),
             "line {number} is not UTF-8: save the file as UTF-8"

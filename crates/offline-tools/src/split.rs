@@ -45,7 +45,7 @@ const LOCATION: &str = "split-metadata-dir";
 const MOVED: &[u8] =
     b"\"This node is split into a broker and a controller. To run it as one process again, or its broker with \
     Apache Kafka, run: dohle storage merge --config FILE\"\n";
-/// All versions of that text start with this.
+/// All versions of [`MOVED`] start with this.
 const MOVED_PREFIX: &[u8] = b"\"This node is split";
 
 /// Keeps a controller out of the log directory from which its metadata has moved. Changes nothing.
@@ -299,8 +299,8 @@ fn marks<'a>(disk: &dyn Disk, config: &'a ServerConfig) -> anyhow::Result<Vec<&'
 
 fn remove_mark(files: &Files<'_>, directory: &Path) -> anyhow::Result<()> {
     let folder = directory.join(METADATA_FOLDER);
-    // Apache Kafka creates a segment before it reads the sentence. Without that sentence, the segment would pass for
-    // metadata.
+    // Apache Kafka creates a segment before it reads the sentence. Without that sentence, the segment would be mistaken
+    // for metadata.
     if files.disk.facts(&folder)?.is_some() {
         files.clear(&folder, VOTE)?;
     }
@@ -337,7 +337,10 @@ pub(crate) fn merge(
     let is_away = has_moved(disk, home)?;
     ensure!(source.is_some() || !is_away, "{}", lost_location(home));
 
-    let holder = source.as_deref().filter(|_| is_away).unwrap_or(home);
+    let holder = match source.as_deref() {
+        Some(source) if is_away => source,
+        _ => home,
+    };
 
     match &source {
         Some(source) if is_away => check_copy(disk, home, source)?,

@@ -20,7 +20,7 @@ use dohle_seams::{Disk, Offload};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-/// More partitions at a time would not make disks faster.
+/// The most partitions that are checked at a time. More partitions at a time would not make disks faster.
 const THREADS_MAX: usize = 8;
 /// The maximum number of findings that wait to be printed.
 const QUEUED_MAX: usize = 1000;
@@ -209,7 +209,7 @@ fn verify(mut logs: Vec<StoredLog>, problems: &mut Problems<'_>) -> anyhow::Resu
 fn verify_one(log: &StoredLog, read: &AtomicU64, sender: &SyncSender<Event>) {
     // If the receiver is gone, the process is about to exit.
     let verified = log.verify(read, &mut |finding| {
-        drop(sender.send(Event::Finding(finding)))
+        let _ = sender.send(Event::Finding(finding));
     });
     let _ = sender.send(Event::Done(verified));
 }

@@ -67,7 +67,7 @@ impl BatchBuilder {
         self
     }
 
-    /// Leaves so many offsets before the first record unused, as compaction does.
+    /// Leaves this many offsets before the first record unused, as compaction does.
     #[must_use]
     pub(crate) fn after_gap(mut self, offsets: i32) -> Self {
         self.gap = offsets;

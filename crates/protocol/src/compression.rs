@@ -108,7 +108,7 @@ pub fn compress(compression: Compression, plain: &[u8], level: Option<i32>) -> i
 /// Compresses the content of `plain`, keeping only the result in memory.
 ///
 /// # Errors
-/// Those of `plain`, and [`io::ErrorKind::FileTooLarge`] as soon as the result exceeds `size_bytes_max`.
+/// The errors of `plain`, and [`io::ErrorKind::FileTooLarge`] as soon as the result exceeds `size_bytes_max`.
 pub fn compress_from(
     compression: Compression,
     plain: &mut dyn BufRead,
@@ -201,8 +201,8 @@ struct ZstdReader<'a> {
     position: usize,
     filled: usize,
     between_frames: bool,
-    /// Whether a frame has ended.
-    is_behind_first: bool,
+    /// Whether the first frame has ended.
+    is_after_first: bool,
 }
 
 impl<'a> ZstdReader<'a> {
@@ -220,7 +220,7 @@ impl<'a> ZstdReader<'a> {
             position: 0,
             filled: 0,
             between_frames: true,
-            is_behind_first: false,
+            is_after_first: false,
         }
     }
 
@@ -267,7 +267,7 @@ impl BufRead for ZstdReader<'_> {
             let read = input.pos();
             if written == 0 && read == 0 && hint != 0 {
                 // Kafka ignores the truncation of a further frame.
-                return if self.is_behind_first {
+                return if self.is_after_first {
                     Ok(&[])
                 } else {
                     Err(damaged("a zstd frame is truncated"))
@@ -278,7 +278,7 @@ impl BufRead for ZstdReader<'_> {
             self.position = 0;
             self.filled = written;
             self.between_frames = hint == 0;
-            self.is_behind_first |= hint == 0;
+            self.is_after_first |= hint == 0;
         }
 
         let position = self.position;

@@ -16,7 +16,7 @@ const FLUSH_OFFSET_TAG: u32 = 10_000;
 pub struct FetchPartitionHead {
     /// The partition's index.
     pub partition_index: i32,
-    /// 0 for success.
+    /// The error code; 0 for success.
     pub error_code: i16,
     /// The offset after the last committed record; -1 after an error.
     pub high_watermark: i64,

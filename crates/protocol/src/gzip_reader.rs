@@ -6,7 +6,7 @@ use flate2::{Crc, Decompress, FlushDecompress, Status};
 
 use crate::compression::{damaged, read_buffered};
 
-/// Large enough that nearly all records are contiguous in the buffer.
+/// The size of the output buffer: large enough that nearly all records are contiguous in the buffer.
 const BUFFER_BYTES: usize = 64 * 1024;
 /// The magic number of gzip, and its only compression method.
 const START: [u8; 3] = [0x1f, 0x8b, 8];
@@ -86,14 +86,15 @@ impl<'a> GzipReader<'a> {
         }
 
         // Java does not look for a header if there is no room for a member.
-        match after_header(rest).filter(|_| rest.len() > HEADER_BYTES + TRAILER_BYTES) {
-            Some(content) => {
+        let has_room = rest.len() > HEADER_BYTES + TRAILER_BYTES;
+        match after_header(rest) {
+            Some(content) if has_room => {
                 self.rest = content;
                 self.inflate.reset(false);
                 self.checksum.reset();
                 self.state = State::Content;
             }
-            None => self.state = State::End,
+            _ => self.state = State::End,
         }
 
         Ok(())
@@ -109,8 +110,8 @@ fn after_header(member: &[u8]) -> Option<&[u8]> {
 
     let flags = fixed[START.len()];
     if flags & FLAG_EXTRA != 0 {
-        let (length, behind) = rest.split_first_chunk()?;
-        rest = behind.get(usize::from(u16::from_le_bytes(*length))..)?;
+        let (length, after_length) = rest.split_first_chunk()?;
+        rest = after_length.get(usize::from(u16::from_le_bytes(*length))..)?;
     }
 
     for flag in [FLAG_NAME, FLAG_COMMENT] {
@@ -124,12 +125,12 @@ fn after_header(member: &[u8]) -> Option<&[u8]> {
         let mut checksum = Crc::new();
         checksum.update(&member[..member.len() - rest.len()]);
 
-        let (expected, behind) = rest.split_first_chunk::<2>()?;
+        let (expected, after_checksum) = rest.split_first_chunk::<2>()?;
         if checksum.sum().to_le_bytes()[..2] != *expected {
             return None;
         }
 
-        rest = behind;
+        rest = after_checksum;
     }
 
     Some(rest)

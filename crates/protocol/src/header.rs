@@ -10,16 +10,16 @@ const FROM_NODE_TAG: u32 = 10_000;
 /// The client whose request a node forwards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForwardedClient {
-    /// The kind of its principal.
+    /// The kind of the client's principal.
     pub principal_kind: String,
-    /// The name of its principal.
+    /// The name of the client's principal.
     pub principal_name: String,
-    /// Its IP address.
+    /// The IP address of the client.
     pub address: String,
-    /// The name that it has chosen for itself.
+    /// The name that the client has chosen for itself.
     pub client_id: Option<String>,
-    /// Whether its request may be refused with THROTTLING_QUOTA_EXCEEDED. False if an earlier release has forwarded
-    /// the request.
+    /// Whether the client's request may be refused with THROTTLING_QUOTA_EXCEEDED. False if an earlier release has
+    /// forwarded the request.
     pub knows_quota_errors: bool,
 }
 
@@ -37,7 +37,7 @@ impl ForwardedClient {
         field.int8(self.knows_quota_errors.into());
     }
 
-    /// Ignores what later releases may add.
+    /// Decodes the client, and ignores what later releases may add.
     fn decode(field: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             principal_kind: field.string(true)?,
@@ -65,7 +65,7 @@ pub struct RequestHeader {
     pub api_key: i16,
     /// The version of the body.
     pub api_version: i16,
-    /// Returned in the response.
+    /// The id that the response repeats.
     pub correlation_id: i32,
     /// The name that the client chose for itself.
     pub client_id: Option<String>,
@@ -182,7 +182,7 @@ pub enum ResponderRole {
     /// A broker, or the active controller.
     Active {
         /// The offset in the metadata that includes everything that the response reveals or promises. `None` if the
-        /// sender does not tell: only the active controller does, and only nodes learn it.
+        /// sender does not report it: only the active controller does, and only nodes learn it.
         metadata_offset: Option<i64>,
     },
     /// A controller that is not the active one, and the one that is.

@@ -124,7 +124,7 @@ impl<'a> Lz4Reader<'a> {
                 })?;
         }
 
-        // Java takes the end of the input for that of the frame after a block without content.
+        // Java treats the end of the input as the end of the frame after a block without content.
         self.has_ended = self.block().is_empty() && self.rest.is_empty();
         Ok(())
     }
@@ -159,10 +159,10 @@ impl BufRead for Lz4Reader<'_> {
 
 /// Takes bytes from the front of the frame.
 fn take<const N: usize>(rest: &mut &[u8]) -> io::Result<[u8; N]> {
-    let (bytes, behind) = rest
+    let (bytes, remaining) = rest
         .split_first_chunk()
         .ok_or_else(|| damaged("an LZ4 frame is truncated"))?;
-    *rest = behind;
+    *rest = remaining;
     Ok(*bytes)
 }
 

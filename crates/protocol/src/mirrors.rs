@@ -8,7 +8,7 @@ use crate::ErrorCode;
 
 /// The reason in SyncMirror for a group that keeps offsets which it has committed here, beyond those of the source.
 pub const AHEAD_OF_SOURCE: ErrorCode = ErrorCode::OffsetOutOfRange;
-/// Stands for an offset in CheckMirror that the source has not told.
+/// Stands for an offset in CheckMirror that the source has not reported.
 pub const UNKNOWN_OFFSET: i64 = -2;
 
 /// Whether Kafka Streams deletes the records of a topic as soon as it has processed them. Other topics may have such a
@@ -60,7 +60,7 @@ macro_rules! codes {
         }
 
         impl $name {
-            /// `None` for 0, and for the code of a later release.
+            /// The value with this code. `None` for 0, and for the code of a later release.
             #[must_use]
             pub fn from_code(code: i8) -> Option<Self> {
                 [$(Self::$variant),*].into_iter().find(|known| known.code() == code)
@@ -86,9 +86,9 @@ macro_rules! codes {
 codes! {
     /// The state of a mirror, or of one of its topics.
     MirrorState {
-        /// It follows the source.
+        /// The mirror or topic follows the source.
         Mirroring = 1, "mirroring";
-        /// It is read-only, and nothing is copied.
+        /// The mirror or topic is read-only, and nothing is copied.
         Paused = 2, "paused";
         /// The leaders abort open transactions and reset the producers. Only a topic has this state.
         Stopping = 3, "stopping";
@@ -150,15 +150,16 @@ codes! {
         Diverged = 1, "diverged";
         /// The source has deleted records before they were copied. A recovery continues at the recovery offset.
         Overtaken = 2, "overtaken";
-        /// The source may have removed tombstones or markers before they were copied. A recovery copies anew.
+        /// The source may have removed tombstones or markers before they were copied. A recovery copies the partition
+        /// again.
         Compacted = 3, "compacted";
-        /// The next messages have format 0 or 1. A recovery restarts behind them.
+        /// The next messages have format 0 or 1. A recovery restarts after them.
         OldFormat = 4, "old-format";
         /// The source has other records under the same offsets and leader epochs, or is about to write some.
         Replaced = 5, "replaced";
         /// The source no longer has the topic. This cause is not stored, and ends if the topic returns.
         TopicDeleted = 6, "topic-deleted";
-        /// The next batch of the source is damaged. A recovery continues behind it.
+        /// The next batch of the source is damaged. A recovery continues after it.
         Damaged = 7, "damaged";
     }
 }
@@ -212,13 +213,13 @@ impl MirrorFailureCause {
                 "Repair the source, and run `dohle mirror resume`. Or see what `dohle mirror recover` would skip."
             }
             Self::Compacted => {
-                "`dohle mirror recover` copies the partition anew. If that fails, raise delete.retention.ms at the source."
+                "`dohle mirror recover` copies the partition again. If that fails, raise delete.retention.ms at the source."
             }
             Self::OldFormat => {
-                "`dohle mirror recover` empties the partition, and continues behind these messages."
+                "`dohle mirror recover` empties the partition, and continues after these messages."
             }
             Self::Replaced | Self::TopicDeleted => {
-                "Keep the topic with `dohle mirror stop --force --topics TOPIC`, or delete it here to copy it anew."
+                "Keep the topic with `dohle mirror stop --force --topics TOPIC`, or delete it here to copy it again."
             }
         }
     }

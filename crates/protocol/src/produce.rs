@@ -21,7 +21,7 @@ const TOPIC_IDS_FROM: i16 = 13;
 pub struct ProduceView {
     /// The transactional id, if the producer has one.
     pub transactional_id: Option<String>,
-    /// 0, 1, or -1 for all. The caller must reject other values.
+    /// The required acknowledgements: 0, 1, or -1 for all. The caller must reject other values.
     pub acks: i16,
     /// How long to wait for acknowledgements, in milliseconds.
     pub timeout_ms: i32,
@@ -203,7 +203,7 @@ fn is_each_once<'a, T, K: Ord + Hash>(items: &'a [T], key: impl Fn(&'a T) -> K) 
 /// The result for one partition of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PartitionOutcome {
-    /// 0 for success.
+    /// The error code; 0 for success.
     pub error_code: i16,
     /// The offset of the first record in the batch; -1 after an error.
     pub base_offset: i64,

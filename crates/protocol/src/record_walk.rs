@@ -23,7 +23,7 @@ pub(crate) struct RecordOutline {
 /// Walks `record_count` records and then expects the end of the input, unless `visit` stops the walk earlier.
 ///
 /// # Errors
-/// Those of the reader, and [`io::ErrorKind::InvalidData`] if the input is not that many valid records.
+/// The errors of the reader, and [`io::ErrorKind::InvalidData`] if the input is not that many valid records.
 pub(crate) fn walk_records<R: BufRead + ?Sized>(
     reader: &mut R,
     record_count: i32,

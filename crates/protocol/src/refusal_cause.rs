@@ -7,15 +7,15 @@ use std::fmt;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(i8)]
 pub enum RefusalCause {
-    /// It is corrupt or malformed, or has broken a rule of a later release.
+    /// The batch is corrupt or malformed, or has broken a rule of a later release.
     Invalid = 0,
-    /// It exceeds `max.message.bytes`.
+    /// The batch exceeds `max.message.bytes`.
     Size = 1,
-    /// It exceeds `segment.bytes`.
+    /// The batch exceeds `segment.bytes`.
     SegmentSize = 2,
     /// A record exceeds `max.decompressed.message.bytes`.
     RecordSize = 3,
-    /// Its records together take too many bytes after their decompression.
+    /// The records of the batch together take too many bytes after their decompression.
     Expansion = 4,
     /// A record for a compacted topic has no key.
     MissingKey = 5,
@@ -48,7 +48,7 @@ impl RefusalCause {
             .unwrap_or(Self::Invalid)
     }
 
-    /// What cures it, in whole sentences.
+    /// What cures the refusal, in whole sentences.
     #[must_use]
     pub fn remedy(self) -> &'static str {
         match self {

@@ -4,11 +4,11 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(i8)]
 pub enum BlockingCause {
-    /// Its oldest record is unfinished. Earlier releases know no other cause.
+    /// The oldest record of the share partition is unfinished. Earlier releases know no other cause.
     Record = 0,
     /// Records wait for their dead letters to be written.
     DeadLetters = 1,
-    /// Too many records wait for the end of their pauses.
+    /// Too many records wait for the end of their retry delays.
     Pauses = 2,
 }
 
@@ -28,7 +28,7 @@ impl BlockingCause {
             .unwrap_or(Self::Record)
     }
 
-    /// What cures it, in whole sentences.
+    /// What cures this cause, in whole sentences.
     #[must_use]
     pub fn remedy(self) -> &'static str {
         match self {
@@ -39,7 +39,7 @@ impl BlockingCause {
                 "Bring the replicas of the dead-letter topic back, or change the group's errors.deadletterqueue.topic.name."
             }
             Self::Pauses => {
-                "Cure what makes the jobs fail. A lower share.retry.backoff.ms ends the running pauses sooner."
+                "Cure what makes the jobs fail. A lower share.retry.backoff.ms ends the running delays sooner."
             }
         }
     }

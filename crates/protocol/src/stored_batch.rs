@@ -8,7 +8,8 @@ use crate::record_batch::{BatchError, BatchHeader, walk};
 const OLD_PREFIX_BYTES: usize = 12;
 /// The fixed fields of format 0.
 const OLD_MESSAGE_BYTES_MIN: i32 = 14;
-/// Far above the default of `message.max.bytes`, so that damaged sizes are noticed early.
+/// The largest size that is accepted. It is far above the default of `message.max.bytes`, so that damaged sizes are
+/// noticed early.
 const OLD_MESSAGE_BYTES_MAX: i32 = 64 * 1024 * 1024;
 
 /// Checks that a whole batch contains exactly the declared number of valid records, with ascending offsets up to the

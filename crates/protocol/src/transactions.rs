@@ -11,7 +11,7 @@ const COMMIT: i16 = 1;
 /// The type of the control record with which a mirror ends. Kafka does not have it.
 pub const PRODUCER_RESET: i16 = 10000;
 /// The producer of placeholders. No cluster gives out this id.
-const NOBODY: i64 = i64::MAX;
+const PLACEHOLDER_PRODUCER_ID: i64 = i64::MAX;
 
 /// The end of a producer's transaction in a partition, written by the transaction coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,7 +97,7 @@ pub fn encode_placeholder(offsets: i32, timestamp: i64) -> Bytes {
     // Some clients continue after the last record, and not after the batch.
     marker.add_to(
         BatchBuilder::default()
-            .producer(NOBODY, 0, -1)
+            .producer(PLACEHOLDER_PRODUCER_ID, 0, -1)
             .after_gap(offsets - 1),
         timestamp,
     )
@@ -113,7 +113,7 @@ impl BatchHeader {
     /// Whether this batch only [takes up offsets](encode_placeholder).
     #[must_use]
     pub fn is_placeholder(&self) -> bool {
-        self.is_control() && self.producer_id == NOBODY
+        self.is_control() && self.producer_id == PLACEHOLDER_PRODUCER_ID
     }
 }
 
@@ -128,7 +128,7 @@ pub enum TransactionCheck {
     /// The coordinator has confirmed that the partition belongs to the transaction. The number is that of the
     /// verification, which must still be the latest one (KIP-890).
     Verified(u32),
-    /// None, except for the producer's epoch.
+    /// No condition, except for the producer's epoch.
     Nothing,
     /// The marker has a higher epoch than the batches of the transaction, as from version 2 of the feature
     /// `transaction.version` on.

@@ -301,7 +301,7 @@ impl Reader<'_> {
     /// A string.
     ///
     /// # Errors
-    /// Those of [`Self::nullable_string`], and [`DecodeError::Null`].
+    /// The errors of [`Self::nullable_string`], and [`DecodeError::Null`].
     pub fn string(&mut self, flexible: bool) -> Result<String, DecodeError> {
         self.nullable_string(flexible)?
             .ok_or(DecodeError::Null("string"))
@@ -321,7 +321,7 @@ impl Reader<'_> {
     /// Bytes that share the memory of the frame.
     ///
     /// # Errors
-    /// Those of [`Self::nullable_bytes`], and [`DecodeError::Null`].
+    /// The errors of [`Self::nullable_bytes`], and [`DecodeError::Null`].
     pub fn bytes(&mut self, flexible: bool) -> Result<Bytes, DecodeError> {
         self.nullable_bytes(flexible)?
             .ok_or(DecodeError::Null("bytes"))
@@ -355,7 +355,7 @@ impl Reader<'_> {
     /// A nullable array. `read` decodes each element.
     ///
     /// # Errors
-    /// Those of [`Self::array_length`] and of `read`.
+    /// The errors of [`Self::array_length`] and of `read`.
     pub fn array<T>(
         &mut self,
         flexible: bool,
@@ -455,7 +455,7 @@ impl Reader<'_> {
     /// Skips a section of tagged fields.
     ///
     /// # Errors
-    /// Those of [`Self::tagged_fields`].
+    /// The errors of [`Self::tagged_fields`].
     pub fn skip_tagged_fields(&mut self) -> Result<(), DecodeError> {
         self.tagged_fields(|_, _| Ok(false))
     }

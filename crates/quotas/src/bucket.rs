@@ -65,7 +65,7 @@ impl Bucket {
     }
 }
 
-/// Whole milliseconds, as in responses. The remainder stays in the bucket.
+/// The delay in whole milliseconds, as in responses. The remainder stays in the bucket.
 fn delay(level: f64, terms: &Enforcement) -> Duration {
     let excess = (level - terms.burst.as_secs_f64()).max(0.0);
     Duration::from_millis((excess * 1000.0).round() as u64).min(terms.delay_max)

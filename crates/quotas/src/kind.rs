@@ -61,8 +61,8 @@ impl QuotaKind {
         Self::ALL.into_iter().find(|kind| kind.key() == key)
     }
 
-    /// Bursts and delays are Kafka's. Its rates span all samples but the current one; its bucket of mutations holds
-    /// all.
+    /// The terms on which this kind is enforced. Bursts and delays are Kafka's. Its rates span all samples but the
+    /// current one; its bucket of mutations holds all.
     pub(crate) fn terms(self, QuotaWindow { samples, sample }: QuotaWindow) -> Enforcement {
         let burst = sample.saturating_mul((samples - 1).max(1));
 
@@ -94,7 +94,8 @@ pub struct QuotaWindow {
 }
 
 impl QuotaWindow {
-    /// Takes `quota.window.num` and `quota.window.size.seconds`, or those of the controller. Values below 1 count as 1.
+    /// Creates a window from `quota.window.num` and `quota.window.size.seconds`, or those of the controller. Values
+    /// below 1 count as 1.
     #[must_use]
     pub fn new(samples: i32, sample_seconds: i32) -> Self {
         let positive = |value: i32| value.max(1).unsigned_abs();

@@ -9,10 +9,10 @@ use crate::queue::Queue;
 use crate::recent_use::RecentUse;
 use crate::table::{Quota, QuotaOwner};
 
-/// Room for about 40,000 holders with short names.
+/// The memory of a ledger, which has room for about 40,000 holders with short names.
 const SIZE_MAX_BYTES: usize = 16 * 1024 * 1024;
 
-/// Clients choose their ids freely, and must not flood the monitoring with them.
+/// The most quotas that are reported. Clients choose their ids freely, and must not flood the monitoring with them.
 const REPORTED_MAX: usize = 1000;
 
 /// A delay as responses express it.
@@ -28,11 +28,11 @@ pub struct Usage {
     pub kind: QuotaKind,
     /// The clients that share the quota.
     pub holder: QuotaOwner,
-    /// The amount per second that they were allowed at their last request.
+    /// The amount per second that the clients were allowed at their last request.
     pub limit: f64,
-    /// The amount per second that they have used.
+    /// The amount per second that the clients have used.
     pub rate: f64,
-    /// The average of their delays, or zero without any.
+    /// The average of the clients' delays, or zero without any.
     pub delay: Duration,
 }
 
@@ -172,7 +172,8 @@ impl Ledger {
                 return (amount, wait);
             }
 
-            // Those before it may never return, and a client that is muted for too long gives up its connection.
+            // The connections before it may never return, and a client that is muted for too long gives up its
+            // connection.
             let delay = wait.min(bucket.wait_for(room, terms).max(terms.burst));
             queue.wait(connection, room, now + delay);
             (0.0, delay)
@@ -205,7 +206,7 @@ impl Ledger {
         Usage::closest_to_limits(used.collect())
     }
 
-    /// `change` returns the amount that it has counted, and the delay.
+    /// Changes the account of a quota. `change` returns the amount that it has counted, and the delay.
     fn update(
         &mut self,
         quota: &Quota,

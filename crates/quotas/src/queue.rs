@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-/// For this long after its delay, others leave room for a connection.
+/// How long after the end of a connection's delay others leave room for it.
 const GRACE: Duration = Duration::from_secs(1);
-/// For this long after its delay, a connection keeps its place. An application may be busy for a while before it
+/// How long after the end of its delay a connection keeps its place. An application may be busy for a while before it
 /// fetches again.
 const PLACE_KEPT: Duration = Duration::from_secs(60);
-/// Bounds the work for one fetch. Further connections get a place once there is one.
+/// The most places in a queue, which bounds the work for one fetch. Further connections get a place once there is one.
 const PLACES_MAX: usize = 1024;
 
 #[derive(Debug)]
@@ -25,7 +25,7 @@ impl Waiter {
     }
 }
 
-/// In the order of their first refusals.
+/// The waiting connections, in the order of their first refusals.
 #[derive(Debug, Default)]
 pub(crate) struct Queue(Vec<Waiter>);
 

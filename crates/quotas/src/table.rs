@@ -11,14 +11,14 @@ use crate::kind::entity_type::{CLIENT_ID, IP, USER};
 /// The connections that share a quota.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum QuotaOwner {
-    /// Those of a user, of a client id, or of both.
+    /// The connections of a user, of a client id, or of both.
     Clients {
-        /// `None` for all users.
+        /// The user; `None` for all users.
         user: Option<String>,
-        /// `None` for all client ids.
+        /// The client id; `None` for all client ids.
         client_id: Option<String>,
     },
-    /// Those from an address.
+    /// The connections from an address.
     Address(IpAddr),
 }
 
@@ -50,7 +50,7 @@ impl Quota {
 struct ByName<T> {
     named: RedBlackTreeMapSync<String, T>,
     default: T,
-    /// For entities without this type.
+    /// The value for entities without this type.
     absent: T,
 }
 
@@ -90,7 +90,7 @@ impl<T: Clone + Default + PartialEq> ByName<T> {
 /// The limits of a cluster, arranged for requests to look them up. Clones share their data.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct QuotaTable {
-    /// By user, client id and kind.
+    /// The limits by user, client id and kind.
     clients: ByName<ByName<[Option<f64>; QuotaKind::ALL.len()]>>,
     has_clients: bool,
     addresses: ByName<Option<f64>>,

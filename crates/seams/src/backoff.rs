@@ -1,20 +1,20 @@
-//! The pauses between the attempts of an operation that keeps failing.
+//! The delays between the attempts of an operation that keeps failing.
 
 use std::time::Duration;
 
 use crate::randomness::{Randomness, RandomnessExt};
 
-/// Pauses that double from the first one up to a maximum.
+/// Delays that double from the first one up to a maximum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Backoff {
     first: Duration,
     max: Duration,
-    /// The number of pauses since the last success.
+    /// The number of delays since the last success.
     failures: u32,
 }
 
 impl Backoff {
-    /// No pause exceeds `max`, even if `first` does.
+    /// Creates a backoff. No delay exceeds `max`, even if `first` does.
     #[must_use]
     pub const fn new(first: Duration, max: Duration) -> Self {
         Self {
@@ -24,40 +24,40 @@ impl Backoff {
         }
     }
 
-    /// The pause that follows so many earlier ones, for a caller that counts its failures itself.
+    /// The delay that follows this many earlier ones, for a caller that counts its failures itself.
     #[must_use]
-    pub fn pause_after(&self, earlier_pauses: u32) -> Duration {
+    pub fn pause_after(&self, earlier_delays: u32) -> Duration {
         self.first
-            .saturating_mul(2_u32.saturating_pow(earlier_pauses))
+            .saturating_mul(2_u32.saturating_pow(earlier_delays))
             .min(self.max)
     }
 
-    /// Counts a failure, and returns the pause before the next attempt.
+    /// Counts a failure, and returns the delay before the next attempt.
     pub fn next_pause(&mut self) -> Duration {
-        let pause = self.pause_after(self.failures);
+        let delay = self.pause_after(self.failures);
         self.failures = self.failures.saturating_add(1);
-        pause
+        delay
     }
 
-    /// The pause that [`Self::next_pause`] has returned last, or the first one.
+    /// The delay that [`Self::next_pause`] has returned last, or the first one.
     #[must_use]
     pub fn current_pause(&self) -> Duration {
         self.pause_after(self.failures.saturating_sub(1))
     }
 
-    /// Whether the failures have lasted so long that a pause has reached the maximum.
+    /// Whether the failures have lasted so long that a delay has reached the maximum.
     #[must_use]
     pub fn has_reached_max(&self) -> bool {
         self.failures > 0 && self.current_pause() == self.max
     }
 
-    /// Begins with the first pause again, after a success.
+    /// Begins with the first delay again, after a success.
     pub fn reset(&mut self) {
         self.failures = 0;
     }
 }
 
-/// A random time below `limit`. Added to a pause, it keeps nodes that have failed together from returning together.
+/// A random time below `limit`. Added to a delay, it keeps nodes that have failed together from returning together.
 #[must_use]
 pub fn jitter(limit: Duration, randomness: &dyn Randomness) -> Duration {
     const STEPS: u32 = 1000;
@@ -73,11 +73,11 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
-    fn pauses_double_up_to_the_maximum_and_begin_anew_after_a_success() {
+    fn delays_double_up_to_the_maximum_and_begin_again_after_a_success() {
         let mut backoff = Backoff::new(SECOND, 5 * SECOND);
-        let pauses = [(); 5].map(|()| (backoff.next_pause().as_secs(), backoff.has_reached_max()));
+        let delays = [(); 5].map(|()| (backoff.next_pause().as_secs(), backoff.has_reached_max()));
         assert_eq!(
-            pauses,
+            delays,
             [(1, false), (2, false), (4, false), (5, true), (5, true)]
         );
 

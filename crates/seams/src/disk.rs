@@ -31,18 +31,18 @@ pub enum OpenMode {
 pub struct DirectoryEntry {
     /// The name within the folder. Names that are not valid UTF-8 are not ours, so listings omit them.
     pub name: String,
-    /// Whether it is a folder.
+    /// Whether the entry is a folder.
     pub is_directory: bool,
 }
 
 /// The metadata of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FileFacts {
-    /// Its size in bytes.
+    /// The size of the file in bytes.
     pub size_bytes: u64,
     /// The time of the last modification, in milliseconds since 1970.
     pub modified_ms: i64,
-    /// Whether it is a folder.
+    /// Whether the file is a folder.
     pub is_directory: bool,
 }
 

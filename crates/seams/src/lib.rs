@@ -1,8 +1,20 @@
 //! Abstractions of the operating system: disk, time, randomness and offloaded work.
 //!
-//! Except for this crate, the TCP code in the network crate and the binary, all code uses the traits defined here. A
-//! whole broker can therefore run from a single seed, with a simulated disk and a paused clock (`simulated`). Monotonic
-//! time comes from tokio, and a simulation pauses it. The abstraction of streams is in `dohle-network`.
+//! Except for this crate, the TCP code in the network crate and the binary, all code uses the traits defined here:
+//! [`Disk`], [`WallClock`], [`Randomness`] and [`Offload`]. A node receives them once, in an [`Environment`]. [`live`]
+//! implements them with the operating system. [`simulated`] implements them from a single seed, so that a whole broker
+//! can run with a simulated disk and a paused clock. Monotonic time comes from tokio, and a simulation pauses it.
+//!
+//! # The way of one call to a disk
+//! Work that may block, such as an fsync, goes to a pool with [`OffloadExt::run`]. Work that is usually quick, such as
+//! an append, runs on the calling worker with [`Workers::try_disk`]. If such a call does not return, a watchdog lets
+//! spare workers take over, and further calls go to a pool until the disks are quick again.
+//!
+//! [`Backoff`] has the delays between retries, and [`os`] the system calls that only Linux has.
+//!
+//! # What this crate may not do
+//! It knows neither Kafka's protocol nor the formats of files, and within the workspace depends only on `dohle-model`.
+//! The abstraction of streams is in `dohle-network`.
 
 pub mod backoff;
 pub mod clock;
@@ -38,7 +50,7 @@ pub struct Environment {
     pub disk: Arc<dyn Disk>,
     /// Wall-clock time, for externally visible timestamps. Timeouts use tokio's monotonic clock.
     pub clock: Arc<dyn WallClock>,
-    /// For UUIDs and jitter.
+    /// Randomness, for UUIDs and jitter.
     pub randomness: Arc<dyn Randomness>,
     /// Runs work that may block: fsync, cold reads, recovery, deletion.
     pub offload: Arc<dyn Offload>,

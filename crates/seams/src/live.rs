@@ -39,7 +39,7 @@ impl Environment {
     }
 }
 
-/// For work that belongs to no other pool. Blocked threads use no CPU.
+/// The most threads for work that belongs to no other pool. Blocked threads use no CPU.
 const OFFLOAD_THREADS_MAX: usize = 16;
 
 /// The operating system's file system.

@@ -66,7 +66,7 @@ pub fn with_path(path: &Path, error: &io::Error) -> String {
 
 fn named<T>(path: &Path, result: io::Result<T>) -> io::Result<T> {
     result.map_err(|cause| match cause.kind() {
-        // This is an ordinary answer to a read that must not wait, and nobody shows it.
+        // This is an ordinary answer to a read that must not wait, and it is never shown.
         io::ErrorKind::WouldBlock => cause,
         kind => io::Error::new(
             kind,

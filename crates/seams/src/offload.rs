@@ -34,7 +34,7 @@ pub trait OffloadExt: Offload {
     ) -> impl Future<Output = T> + Send {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         self.spawn(Box::new(move || {
-            // If the receiver is gone, nobody needs the result.
+            // If the receiver is gone, the result is not needed.
             let _ = sender.send(work());
         }));
 

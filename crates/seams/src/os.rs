@@ -106,7 +106,7 @@ pub fn end_with_parent() -> io::Result<()> {
 /// Sends `parts` on a socket, and returns the number of bytes sent. `has_more` lets the kernel wait for more bytes.
 ///
 /// # Errors
-/// Those of `sendmsg`.
+/// The errors of `sendmsg`.
 #[inline]
 pub fn send(
     socket: BorrowedFd<'_>,
@@ -119,7 +119,7 @@ pub fn send(
 /// Sends a region of a file without copying it, and returns the number of bytes sent.
 ///
 /// # Errors
-/// Those of `sendfile`, and `ENOSYS` if [`is_portable`].
+/// The errors of `sendfile`, and `ENOSYS` if [`is_portable`].
 #[inline]
 pub fn send_file(
     socket: BorrowedFd<'_>,

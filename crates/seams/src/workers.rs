@@ -43,7 +43,7 @@ pub struct Workers {
     blocked: Notify,
     /// Wakes the tasks in the line of [`DiskAccess`] when workers may use disks again.
     resumed: Notify,
-    /// `None` if any number of threads may wait for disks.
+    /// The lines in which tasks wait for disks. `None` if any number of threads may wait for disks.
     lines: Option<queue::Lines>,
     /// How many of the runtime's workers are spares.
     spare_count: usize,
@@ -68,7 +68,7 @@ struct Call<'a> {
 }
 
 impl Worker {
-    /// Returns `None` within another call.
+    /// Begins a call. Returns `None` within another call.
     fn begin_call(&self) -> Option<Call<'_>> {
         let number = self.calls.load(Ordering::Relaxed) + 1;
         if number.is_multiple_of(2) {

@@ -184,7 +184,7 @@ impl Acls {
             .flat_map(|names| names.literal.values().chain(names.prefixed.values()))
     }
 
-    /// The ACLs that match the name of a resource, whoever they are for.
+    /// The ACLs that match the name of a resource, for any principal.
     pub(crate) fn matching<'a>(
         &'a self,
         resource: ResourceType,

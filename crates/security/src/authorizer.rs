@@ -22,7 +22,7 @@ pub enum Reason<'a> {
     SuperUser,
     /// This ACL allows or denies the operation.
     MatchingAcl(&'a Acl),
-    /// No ACL allows or denies it.
+    /// No ACL allows or denies the operation.
     Default,
 }
 

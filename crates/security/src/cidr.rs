@@ -67,7 +67,7 @@ pub enum CidrError {
     Ipv4Mapped(String),
 }
 
-/// The address may be any in the network.
+/// Parses a network. The address may be any in the network.
 impl FromStr for Cidr {
     type Err = CidrError;
 
@@ -84,12 +84,16 @@ impl FromStr for Cidr {
     }
 }
 
-/// Unlike Rust's parser, Kafka's takes leading zeros for decimal digits.
+/// Parses an IPv4 network. Unlike Rust's parser, Kafka's takes leading zeros for decimal digits.
 fn ipv4(address: &str, prefix: &str, text: &str) -> Result<Cidr, CidrError> {
     let number = |digits: &str, length_max: usize| {
         let is_plain =
             digits.len() <= length_max && digits.bytes().all(|byte| byte.is_ascii_digit());
-        digits.parse::<u16>().ok().filter(|_| is_plain)
+        if is_plain {
+            digits.parse::<u16>().ok()
+        } else {
+            None
+        }
     };
     let parts: Option<Vec<u16>> = address.split('.').map(|part| number(part, 3)).collect();
     let (Some(&[a, b, c, d]), Some(prefix)) = (parts.as_deref(), number(prefix, 2)) else {

@@ -14,14 +14,14 @@ pub struct InvalidIdentity(String);
 /// A client as the controller knows it, whichever broker it is connected to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientIdentity {
-    /// The principal of its connection.
+    /// The principal of the client's connection.
     pub principal: Principal,
-    /// Its address, as seen by the node that it is connected to.
+    /// The address of the client, as seen by the node that it is connected to.
     pub address: IpAddr,
-    /// The name that it has chosen for itself.
+    /// The name that the client has chosen for itself.
     pub client_id: Option<String>,
-    /// Whether its request may be refused with THROTTLING_QUOTA_EXCEEDED. False if an earlier release has forwarded
-    /// the request.
+    /// Whether the client's request may be refused with THROTTLING_QUOTA_EXCEEDED. False if an earlier release has
+    /// forwarded the request.
     pub knows_quota_errors: bool,
 }
 

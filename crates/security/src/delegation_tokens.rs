@@ -26,7 +26,7 @@ impl fmt::Debug for SecretKey {
 }
 
 impl SecretKey {
-    /// Takes the text of the property.
+    /// Creates the key from the text of the property.
     #[must_use]
     pub fn new(text: &str) -> Self {
         Self(text.to_owned())

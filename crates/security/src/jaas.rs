@@ -58,7 +58,7 @@ pub enum JaasError {
 pub struct LoginModule {
     /// The name of the Java class.
     pub class: String,
-    /// Its options by name.
+    /// The options of the module, by name.
     pub options: BTreeMap<String, String>,
 }
 
@@ -434,7 +434,7 @@ fn module(tokens: &mut Tokens) -> Result<LoginModule, JaasError> {
             Some(Token::Mark(';')) => return Ok(LoginModule { class, options }),
             Some(Token::Word(name)) => match (tokens.next(), tokens.next()) {
                 (Some(Token::Mark('=')), Some(Token::Word(value))) => {
-                    drop(options.insert(name, value))
+                    options.insert(name, value);
                 }
                 _ => return Err(JaasError::MissingValue(name)),
             },

@@ -1,5 +1,14 @@
-//! Principals, the sessions of connections, the clients on whose behalf requests are made, and the ACLs that decide
-//! what they may do. Pure: nothing here reads a file or a socket.
+//! Who a client is, and what it may do.
+//!
+//! # The way of one client
+//! A client may log in with a [`SaslMechanism`]. [`scram`] has both sides of SCRAM, [`login`] the client's side of a
+//! login, [`jaas`] the login settings, and [`delegation_tokens`] the passwords of tokens. The [`Session`] of the
+//! connection then has the client's [`Principal`]. For an [`Operation`] on a resource, [`Authorizer::authorize`] looks
+//! up the [`Acls`], and decides as Kafka's `StandardAuthorizer` does. When a node makes a request on behalf of a
+//! client, a [`ClientIdentity`] names that client.
+//!
+//! # What this crate may not do
+//! It reads no file and no socket: callers carry the messages of a login, and pass in the ACLs from the metadata.
 
 mod acl_codes;
 mod acl_filter;

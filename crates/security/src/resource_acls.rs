@@ -16,7 +16,7 @@ static ALL_USERS: LazyLock<Principal> = LazyLock::new(|| Principal::new(Principa
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Host {
     Any,
-    /// Not compared as text: Java writes IPv6 addresses in full, other tools do not.
+    /// An address. It is not compared as text: Java writes IPv6 addresses in full, other tools do not.
     Address(IpAddr),
     Network(Cidr),
     /// A name or a malformed network, which matches no client.
@@ -44,7 +44,7 @@ fn principal_of(acl: &Acl) -> Principal {
     Principal::new(kind, name)
 }
 
-/// Each list is sorted, and short: its ACLs differ in operation and permission.
+/// The ACLs by host. Each list is sorted, and short: its ACLs differ in operation and permission.
 type ByHost = RedBlackTreeMapSync<Host, Vec<Arc<Acl>>>;
 
 /// The ACLs with one resource type, pattern type and name. Clones share their data.

@@ -46,13 +46,13 @@ pub enum ScramHash {
 /// What a server stores instead of a password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ScramKeys {
-    /// Makes equal passwords look different.
+    /// The salt, which makes equal passwords look different.
     pub salt: Vec<u8>,
     /// How often the password was hashed.
     pub iterations: u32,
-    /// Verifies the client.
+    /// The key that verifies the client.
     pub stored_key: Vec<u8>,
-    /// Proves to the client that the server knows its credential.
+    /// The key that proves to the client that the server knows its credential.
     pub server_key: Vec<u8>,
 }
 
@@ -167,7 +167,10 @@ fn attributes(text: &str) -> impl Iterator<Item = (char, &str)> {
     text.split(',').filter_map(|attribute| {
         let (name, value) = attribute.split_once('=')?;
         let mut name = name.chars();
-        Some((name.next().filter(|_| name.next().is_none())?, value))
+        match (name.next(), name.next()) {
+            (Some(letter), None) => Some((letter, value)),
+            _ => None,
+        }
     })
 }
 
@@ -214,7 +217,7 @@ impl ScramServer {
     /// [decoy](ScramKeys::decoy) made with `secret`.
     ///
     /// # Errors
-    /// If the message is malformed, or names somebody else to act for.
+    /// If the message is malformed, or names another user to act for.
     pub fn begin(
         hash: ScramHash,
         message: &[u8],

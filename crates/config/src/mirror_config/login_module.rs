@@ -1,7 +1,7 @@
 //! The `sasl.jaas.config` of a mirror.
 //!
 //! Its syntax is narrower than that of JAAS, where a comment or a repeated option could carry a password past the
-//! checks. Logins get a text that is written anew from what was checked.
+//! checks. Logins get a text that is rebuilt from what was checked.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ pub(super) struct ModuleText {
 }
 
 impl ModuleText {
-    /// The error repeats nothing of the text.
+    /// Parses a module. The error repeats nothing of the text.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         Self::read(text).ok_or_else(|| {
             format!(
@@ -68,7 +68,7 @@ impl ModuleText {
     }
 }
 
-/// The first word and the rest.
+/// Splits a text into its first word and the rest.
 fn word(text: &str) -> (&str, &str) {
     text.split_once(char::is_whitespace)
         .map_or((text, ""), |(word, rest)| (word, rest.trim_start()))
@@ -87,7 +87,7 @@ fn value(text: &str) -> Option<(String, &str)> {
     loop {
         match letters.next()? {
             letter if letter == quote => return Some((value, letters.as_str())),
-            // Behind a backslash, Java reads letters and digits as codes.
+            // After a backslash, Java reads letters and digits as codes.
             '\\' => value.push(letters.next().filter(|it| !it.is_alphanumeric())?),
             letter => value.push(letter),
         }

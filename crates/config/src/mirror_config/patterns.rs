@@ -81,7 +81,7 @@ fn compile(patterns: impl Iterator<Item = String>) -> Result<RegexSet, String> {
     })
 }
 
-/// Divides a list at its commas, except for those within brackets, as in `a{1,3}`, or behind a backslash.
+/// Divides a list at its commas, except for those within brackets, as in `a{1,3}`, or after a backslash.
 fn split(list: &str) -> Vec<String> {
     let mut closing = None;
     let mut is_escaped = false;

@@ -1,7 +1,7 @@
 //! The files, variables and token services that a broker lets mirrors use.
 //!
-//! Whoever creates a mirror chooses where its password is sent. So a mirror reaches only what the broker's static
-//! settings have set aside for mirrors, whatever the providers allow for other purposes.
+//! The client that creates a mirror chooses where its password is sent. So a mirror reaches only what the broker's
+//! static settings have reserved for mirrors, whatever the providers allow for other purposes.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -90,7 +90,7 @@ impl ServerConfig {
 pub struct ResolvedSecurity {
     /// The properties of a client.
     pub properties: BTreeMap<String, String>,
-    /// The files that they name, all of which are allowed.
+    /// The files that the properties name, all of which are allowed.
     pub files: Vec<PathBuf>,
     /// What references have led to, with the longest text first.
     hidden: Vec<String>,
@@ -119,7 +119,7 @@ impl MirrorSecrets {
     /// Resolves the references, and checks the files and services that the settings name. Blocks.
     ///
     /// # Errors
-    /// If one of them is not allowed or does not exist. The message contains nothing that was read, and does not tell
+    /// If one of them is not allowed or does not exist. The message contains nothing that was read, and does not reveal
     /// whether a forbidden file exists.
     pub fn resolve(
         &self,
@@ -158,7 +158,7 @@ struct Resolver<'a> {
 }
 
 impl Resolver<'_> {
-    /// Each option is resolved on its own, so that a quote in a password cannot add others.
+    /// Resolves a login module. Each option is resolved on its own, so that a quote in a password cannot add others.
     fn module(&mut self, written: &str) -> Result<String, String> {
         let mut module = ModuleText::parse(&self.text(written)?)?;
         check_kerberos(&module)?;
@@ -221,7 +221,8 @@ impl Resolver<'_> {
         Ok(text.trim().to_owned())
     }
 
-    /// Links may stay among the allowed paths, as those in a mounted secret of Kubernetes do.
+    /// Checks that a path is allowed. Links may stay among the allowed paths, as those in a mounted secret of
+    /// Kubernetes do.
     fn check_path(&self, path: &Path, shown: &str) -> Result<(), String> {
         let roots = self.secrets.allowed.iter().filter_map(|it| {
             if let Allowance::Path(root) = it {

@@ -24,11 +24,11 @@ const MECHANISMS: [&str; 5] = [
 /// What a setting or an option of a login module contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Content {
-    /// Never a reference, because errors repeat such values.
+    /// A plain value. It is never a reference, because errors repeat such values.
     Plain,
     /// A name or a certificate, which may be a reference.
     Identity,
-    /// Always a reference.
+    /// A secret. It is always a reference.
     Secret,
     /// The path of a file that brokers read.
     File,
@@ -37,7 +37,8 @@ pub(super) enum Content {
 }
 
 impl Content {
-    /// Settings are listed one by one, so that a new one of the client cannot name a file unnoticed.
+    /// What the setting with this name contains. Settings are listed one by one, so that a new one of the client cannot
+    /// name a file unnoticed.
     pub(super) fn of_setting(name: &str) -> Option<Self> {
         Some(match name {
             "ssl.key.password"
@@ -131,7 +132,7 @@ impl Content {
         }
     }
 
-    /// The file that a value names, if every reader takes it for the same one.
+    /// The file that a value names, if every reader understands the value as the same file.
     pub(super) fn path_in(self, value: &str) -> Option<&Path> {
         let path = match self {
             Self::Url => value
@@ -161,7 +162,7 @@ pub struct MirrorSecurity {
 }
 
 impl MirrorSecurity {
-    /// Refuses all other settings as unknown.
+    /// Parses the security settings, and refuses all other settings as unknown.
     pub(super) fn parse(settings: &BTreeMap<&str, &str>) -> Result<Self, MirrorConfigError> {
         settings
             .iter()
@@ -251,12 +252,13 @@ fn check_setting(name: &str, value: &str) -> Result<(), MirrorConfigError> {
         .check(value)
         .map_err(|reason| invalid(name, reason))?;
 
+    if content != Content::Plain {
+        return Ok(());
+    }
+
     // Brokers have these properties of clients, too, with the same types and bounds.
-    match properties()
-        .find(Scope::Broker, name)
-        .filter(|_| content == Content::Plain)
-        .map(|it| it.parse(value))
-    {
+    let property = properties().find(Scope::Broker, name);
+    match property.map(|it| it.parse(value)) {
         Some(Err(SettingError::InvalidValue { reason, .. })) => Err(invalid(name, reason)),
         Some(Err(other)) => Err(invalid(name, other)),
         _ => Ok(()),
@@ -281,7 +283,7 @@ fn check_module(text: &str) -> Result<(), String> {
     }
 }
 
-/// The default keytab and ticket cache are those of the broker.
+/// Checks the options of a Kerberos module. The default keytab and ticket cache are those of the broker.
 pub(super) fn check_kerberos(module: &ModuleText) -> Result<(), String> {
     let option = |name: &str| module.options.get(name).map_or("", |value| value.trim());
     for (switch, file) in [("useKeyTab", "keyTab"), ("useTicketCache", "ticketCache")] {

@@ -14,7 +14,7 @@ struct InternalTopic {
     name: &'static str,
     partitions: &'static str,
     segment_bytes: &'static str,
-    /// How many settings it is created with.
+    /// The number of settings that the topic is created with.
     setting_count: i64,
 }
 

@@ -14,7 +14,7 @@ pub(super) struct Listeners {
     pub(super) brokers: Vec<Listener>,
     pub(super) controllers: Vec<Listener>,
     pub(super) inter_broker: String,
-    /// By name, also of listeners that only other nodes have.
+    /// The security protocols by the names of their listeners, also of listeners that only other nodes have.
     pub(super) protocols: BTreeMap<String, SecurityProtocol>,
 }
 

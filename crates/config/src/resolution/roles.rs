@@ -8,9 +8,9 @@ use crate::value::Value;
 /// The roles of a node (`process.roles`); at least one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Roles {
-    /// Serves clients and holds partitions.
+    /// Whether the node serves clients and holds partitions.
     pub broker: bool,
-    /// Participates in the metadata quorum.
+    /// Whether the node participates in the metadata quorum.
     pub controller: bool,
 }
 

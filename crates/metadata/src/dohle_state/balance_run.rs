@@ -31,10 +31,10 @@ pub enum Trigger {
 }
 
 impl Trigger {
-    /// All of them.
+    /// All triggers.
     pub const ALL: [Self; 3] = [Self::AbsentBroker, Self::NewBroker, Self::Imbalance];
 
-    /// Its name in logs, in metrics and in DescribeConfigs.
+    /// The name of the trigger in logs, in metrics and in DescribeConfigs.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -48,9 +48,9 @@ impl Trigger {
 /// A change of the replicas of a partition, or only of their order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
-    /// The replicas before it.
+    /// The replicas before the move.
     pub from: Vec<BrokerId>,
-    /// The replicas after it. There is at least one.
+    /// The replicas after the move. There is at least one.
     pub to: Vec<BrokerId>,
 }
 
@@ -211,7 +211,7 @@ impl BalanceRun {
     }
 }
 
-/// The keys whose values differ, each with its new value. Those that are gone come first.
+/// The keys whose values differ, each with its new value. The keys that are gone come first.
 pub(super) fn changes<'a, K: Ord, V: PartialEq>(
     before: &'a BTreeMap<K, V>,
     after: &'a BTreeMap<K, V>,

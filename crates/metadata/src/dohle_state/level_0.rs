@@ -32,11 +32,11 @@ pub const BALANCE_RUN_BROKER_ID: BrokerId = BrokerId(i32::MAX);
 const TRIGGER: &str = "auto.balance.trigger";
 const PLANNED: &str = "auto.balance.planned";
 const TOTAL: &str = "auto.balance.total";
-/// Followed by `TOPIC_ID.PARTITION`. The value is `POSITION:1,2,3>1,2,4`.
+/// The prefix of a planned move, followed by `TOPIC_ID.PARTITION`. The value is `POSITION:1,2,3>1,2,4`.
 const NEXT: &str = "auto.balance.next.";
-/// Followed by `TOPIC_ID.PARTITION`. The value is `1,2,3>1,2,4`.
+/// The prefix of a running move, followed by `TOPIC_ID.PARTITION`. The value is `1,2,3>1,2,4`.
 const MOVE: &str = "auto.balance.move.";
-/// Followed by `BROKER.PROPERTY`. The value is the rate.
+/// The prefix of a throttled rate, followed by `BROKER.PROPERTY`. The value is the rate.
 const RATE: &str = "auto.balance.rate.";
 
 pub(super) fn partition_budget_mib(broker: &BrokerImage) -> Option<u32> {
@@ -142,15 +142,15 @@ impl BalanceRun {
             format!("{:032x}.{index}", u128::from_be_bytes(topic.0.0))
         };
         let mut settings = BTreeMap::new();
-        settings.extend(
-            self.trigger
-                .map(|trigger| (TRIGGER.to_owned(), trigger.name().to_owned())),
-        );
-
-        settings.extend((self.planned > 0).then(|| (PLANNED.to_owned(), self.planned.to_string())));
-        settings.extend(
-            (self.preview.total > 0).then(|| (TOTAL.to_owned(), self.preview.total.to_string())),
-        );
+        if let Some(trigger) = self.trigger {
+            settings.insert(TRIGGER.to_owned(), trigger.name().to_owned());
+        }
+        if self.planned > 0 {
+            settings.insert(PLANNED.to_owned(), self.planned.to_string());
+        }
+        if self.preview.total > 0 {
+            settings.insert(TOTAL.to_owned(), self.preview.total.to_string());
+        }
 
         for (key, Move { from, to }) in &self.moves {
             settings.insert(

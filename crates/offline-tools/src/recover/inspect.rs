@@ -70,7 +70,7 @@ impl Found {
     }
 }
 
-/// What all folders have.
+/// What was found in all folders.
 #[derive(Default)]
 struct Findings {
     /// The metadata that the nodes would start with.
@@ -317,10 +317,10 @@ pub(super) fn describe(metadata: &StoredMetadata, out: &mut dyn Write) -> std::i
         MetadataOrigin::BrokerCopy => writeln!(out, "  It has a broker's copy of the metadata.")?,
     }
 
-    let time = DateTime::from_timestamp_millis(*decided_at_ms).filter(|_| *decided_at_ms > 0);
-    let time = time.map_or("an unknown time".to_owned(), |time| {
-        time.format("%Y-%m-%d %H:%M:%S UTC").to_string()
-    });
+    let time = match DateTime::from_timestamp_millis(*decided_at_ms) {
+        Some(time) if *decided_at_ms > 0 => time.format("%Y-%m-%d %H:%M:%S UTC").to_string(),
+        _ => "an unknown time".to_owned(),
+    };
     writeln!(
         out,
         "  The metadata ends in epoch {epoch} at offset {}, and last changed at {time}.",

@@ -19,7 +19,7 @@ struct Node {
 }
 
 impl Node {
-    /// Its metadata has one topic, and no other controller runs.
+    /// Creates a node whose metadata has one topic, and no other controller runs.
     fn new() -> Self {
         let disk = SimulatedDisk::new(1);
         run_format(&disk, &config(VOTERS), &format!("-t {CLUSTER}")).unwrap();

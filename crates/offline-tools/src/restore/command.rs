@@ -165,7 +165,7 @@ pub(super) async fn find(
     Source::find(open_bucket()?.context(NO_BUCKET)?, from).await
 }
 
-/// Empty if the cluster has other nodes, and the options do not name its brokers.
+/// The brokers of the new cluster. Empty if the cluster has other nodes, and the options do not name its brokers.
 fn brokers(
     options: &RestoreOptions,
     config: &ServerConfig,

@@ -1,4 +1,4 @@
-//! `dohle recover manifest` writes the manifest of a partition anew, from the segments that its folder has.
+//! `dohle recover manifest` rebuilds the manifest of a partition from the segments that its folder has.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -15,7 +15,7 @@ use super::command::{OpenBucket, confirm, find};
 use super::{Source, plan, with_progress};
 use crate::Terminal;
 
-/// So many segments or gaps are named in one line.
+/// The most segments or gaps that are named in one line.
 const NAMED_MAX: usize = 10;
 
 /// The options of `dohle recover manifest`.

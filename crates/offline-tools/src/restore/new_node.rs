@@ -27,9 +27,9 @@ const BATCH_BYTES: usize = 64 * 1024;
 
 /// A node that has never run.
 pub struct NewNode<'a> {
-    /// Its disk, the clock and randomness.
+    /// The node's disk, clock and randomness.
     pub environment: &'a Environment,
-    /// Its settings.
+    /// The settings of the node.
     pub config: &'a ServerConfig,
     /// Opens the store of a controller.
     pub open_store: OpenStore<'a>,
@@ -123,9 +123,10 @@ impl NewNode<'_> {
         let meta_of = |path: &Path| MetaProperties {
             cluster_id: cluster_id.to_owned(),
             node_id: config.node_id.0,
-            directory_id: offsets
-                .filter(|_| path == first)
-                .map_or_else(|| DirectoryId(randomness.uuid()), |it| it.1),
+            directory_id: match offsets {
+                Some((_, directory_id)) if path == first => directory_id,
+                _ => DirectoryId(randomness.uuid()),
+            },
         };
 
         let paths = log_directories::paths(config);
@@ -146,7 +147,7 @@ impl NewNode<'_> {
         } else if config.roles.controller {
             Recovery::join(&node, config)?.carry_out(self.open_store)?;
         } else {
-            // It does not found a quorum if it becomes a controller later.
+            // The node does not found a quorum if it becomes a controller later.
             let mut bootstrap = NewCluster::default();
             bootstrap.set_founders(Vec::new());
             bootstrap

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use dohle_bucket::{Bucket, BucketError, Listing, Object, Version, Visitor};
 use dohle_seams::Backoff;
 
-/// An operation is given up after the longest pause.
+/// The delays between attempts. An operation is given up after the longest one.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(8));
 
 #[derive(Debug)]
@@ -59,7 +59,7 @@ impl Bucket for PatientBucket {
         retry(|| self.0.list(folder)).await
     }
 
-    /// It is not repeated, because the visitor would see objects twice.
+    /// A walk is not repeated, because the visitor would see objects twice.
     async fn walk(&self, folder: &str, visitor: &mut Visitor<'_>) -> Result<(), BucketError> {
         self.0.walk(folder, visitor).await
     }

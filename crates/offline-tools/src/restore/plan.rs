@@ -82,7 +82,8 @@ impl StoredTails {
     }
 }
 
-/// `defaults` are those in the file of a new broker, which the defaults in the metadata override.
+/// Whether a topic is compacted. `defaults` are those in the file of a new broker, which the defaults in the metadata
+/// override.
 pub(super) fn is_compacted(image: &Image, topic: &TopicImage, defaults: &TopicConfig) -> bool {
     let mut overrides = image.topic_overrides(&topic.name);
 
@@ -97,7 +98,8 @@ pub(super) fn is_compacted(image: &Image, topic: &TopicImage, defaults: &TopicCo
 }
 
 impl Plan {
-    /// Only reads. `defaults` are those of the new brokers. With `reads_all`, it also verifies all records.
+    /// Makes the plan, and changes nothing. `defaults` are those of the new brokers. With `reads_all`, it also verifies
+    /// all records.
     ///
     /// # Errors
     /// If the bucket fails, or has no usable backup of the metadata.
@@ -297,7 +299,8 @@ impl Plan {
         )
     }
 
-    /// Includes the partitions that were added after the backup of the metadata, as far as the bucket has them.
+    /// The number of partitions of a topic, including the partitions that were added after the backup of the metadata,
+    /// as far as the bucket has them.
     pub(super) fn partition_count(&self, topic: &TopicImage) -> i32 {
         let stored = self
             .partitions

@@ -53,7 +53,7 @@ fn topics(plan: &Plan, title: &str, is_meant: impl Fn(&TopicImage) -> bool) -> O
     (!names.is_empty()).then(|| format!("{title}: {}", names.join(", ")))
 }
 
-/// `brokers` is the size of the new cluster, or 0 if that is unknown.
+/// Prints the plan. `brokers` is the size of the new cluster, or 0 if that is unknown.
 pub(super) fn show(
     plan: &Plan,
     config: &ServerConfig,
@@ -317,7 +317,7 @@ fn changes(plan: &Plan, config: &ServerConfig, brokers: usize) -> Vec<String> {
     lines
 }
 
-/// A warning if this node would let everybody do everything.
+/// A warning if this node would let everyone do everything.
 pub(super) fn unenforced_acls(image: &Image, config: &ServerConfig) -> Option<&'static str> {
     (image.acls().iter().next().is_some() && config.authorizer().is_none()).then_some(
         "The ACLs have no effect, because this configuration lacks authorizer.class.name.",

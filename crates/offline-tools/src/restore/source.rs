@@ -58,7 +58,7 @@ impl Source {
 
         let mut message = match (&all[..], from) {
             ([only], _) => {
-                // With a prefix too few, the id of the cluster passes for that of its founding.
+                // With a prefix too few, the id of the cluster is mistaken for that of its founding.
                 let inner = bucket
                     .list(&only.folder)
                     .await

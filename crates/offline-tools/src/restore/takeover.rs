@@ -12,7 +12,8 @@ use dohle_tiering::{OWNER_CHECK_INTERVAL, RemotePartition, Store, TieringError};
 
 use super::{Plan, Request, Source, with_progress};
 
-/// How often a write is repeated that a last one of the former cluster has overtaken, or its own first attempt.
+/// How often a write is repeated after a conflict with a last write of the former cluster, or with its own first
+/// attempt.
 const CONFLICTS_MAX: usize = 5;
 
 /// Fences the former cluster, and returns what it has left.

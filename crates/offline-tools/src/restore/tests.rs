@@ -196,7 +196,7 @@ async fn former_cluster(bucket: &Arc<SimulatedBucket>, id: &str) -> Arc<Store> {
     store
 }
 
-/// Returns the output, or the error. Nobody answers a question.
+/// Returns the output, or the error. Questions get no answer.
 async fn command(
     disk: &Arc<SimulatedDisk>,
     bucket: &Arc<SimulatedBucket>,

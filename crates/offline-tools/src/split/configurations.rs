@@ -36,7 +36,8 @@ type Properties = BTreeMap<String, String>;
 pub(super) struct Configurations([(PathBuf, Option<String>); 2]);
 
 impl Configurations {
-    /// Changes nothing. With `is_decided`, an earlier run has written the files, and the operator may have edited them.
+    /// Plans the two files, and changes nothing. With `is_decided`, an earlier run has written the files, and the
+    /// operator may have edited them.
     pub(super) fn plan(
         disk: &dyn Disk,
         config: &ServerConfig,
@@ -136,7 +137,7 @@ impl Configurations {
 }
 
 /// Renames the files that a split has written beside `origin`, so that no service starts with them, and another split
-/// can write them anew. Returns each with its new name. One that cannot be renamed does not stop a merge, because its
+/// can write them again. Returns each with its new name. One that cannot be renamed does not stop a merge, because its
 /// folder may be read-only.
 pub(super) fn retire(files: &Files<'_>, origin: &Path) -> Vec<(PathBuf, anyhow::Result<PathBuf>)> {
     let retire = |role: &str| {
@@ -268,7 +269,7 @@ fn controller_addresses(config: &ServerConfig) -> String {
     addresses.collect::<Vec<_>>().join(",")
 }
 
-/// Java's properties format, in ASCII.
+/// Formats properties in Java's properties format, in ASCII.
 fn lines(properties: &Properties) -> String {
     properties
         .iter()

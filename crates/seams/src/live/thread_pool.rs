@@ -9,13 +9,13 @@ use crate::Offload;
 
 /// How long an idle thread waits for work before it exits.
 const IDLE_THREAD_LIFE: Duration = Duration::from_secs(10);
-/// A thread that began to work so long ago is replaced by a new one. The allocator keeps the freed pages of a thread
+/// A thread that began to work this long ago is replaced by a new one. The allocator keeps the freed pages of a thread
 /// until that has allocated many thousand times more, which takes hours in a pool, or until it exits.
 const WORKING_THREAD_LIFE: Duration = Duration::from_secs(30);
-/// How often a pool without any thread tries to start one, and the pause between two attempts: other processes may use
+/// How often a pool without any thread tries to start one, and the delay between two attempts: other processes may use
 /// up all threads for a while.
 const START_ATTEMPTS_MAX: u32 = 100;
-const START_PAUSE: Duration = Duration::from_millis(50);
+const START_DELAY: Duration = Duration::from_millis(50);
 
 type Job = Box<dyn FnOnce() + Send>;
 
@@ -87,14 +87,14 @@ impl Offload for ThreadPool {
                     return;
                 }
 
-                // Nobody else would do the work.
+                // No other thread would do the work.
                 assert!(
                     attempts < START_ATTEMPTS_MAX,
                     "cannot start a thread for blocking work: {error}"
                 );
 
                 attempts += 1;
-                self.pause(START_PAUSE);
+                self.pause(START_DELAY);
             }
 
             queue.threads += 1;
@@ -160,8 +160,8 @@ impl Shared {
             queue = next;
             queue.idle -= 1;
 
-            // The last thread stays, because a new one may not start when it is needed, unless nobody uses the pool any
-            // more.
+            // The last thread stays, because a new one may not start when it is needed, unless the pool is no longer
+            // used.
             let is_abandoned = Arc::strong_count(self) == queue.threads;
             if waited.timed_out() && queue.jobs.is_empty() && (queue.threads > 1 || is_abandoned) {
                 queue.threads -= 1;

@@ -94,7 +94,7 @@ fn prefix(folder: &Path) -> OsString {
 }
 
 /// The name of an entry of the folder with this prefix. `None` for what is in its subfolders.
-fn name_behind<'a>(prefix: &OsStr, path: &'a OsStr) -> Option<&'a OsStr> {
+fn name_after<'a>(prefix: &OsStr, path: &'a OsStr) -> Option<&'a OsStr> {
     let name = path.as_bytes().strip_prefix(prefix.as_bytes())?;
     (!name.is_empty() && !name.contains(&b'/')).then(|| OsStr::from_bytes(name))
 }
@@ -107,7 +107,7 @@ fn files_in<'a>(
     files
         .range::<OsStr, _>((Bound::Included(prefix), Bound::Unbounded))
         .take_while(|(path, _)| path.as_bytes().starts_with(prefix.as_bytes()))
-        .filter(|(path, _)| name_behind(prefix, path).is_some())
+        .filter(|(path, _)| name_after(prefix, path).is_some())
 }
 
 /// Makes the folder with this prefix contain the same files in `to` as in `from`.
@@ -117,7 +117,10 @@ fn copy_names(from: &Files, to: &mut Files, prefix: &OsStr) {
         .filter(|path| !from.contains_key(*path))
         .cloned()
         .collect();
-    gone.iter().for_each(|path| drop(to.remove(path)));
+    for path in &gone {
+        to.remove(path);
+    }
+
     to.extend(files_in(from, prefix).map(|(path, inode)| (path.clone(), Arc::clone(inode))));
 }
 
@@ -613,7 +616,7 @@ impl Disk for SimulatedDisk {
 
         let prefix = prefix(path);
         let entry = |(path, is_directory): (&OsString, bool)| {
-            let name = name_behind(&prefix, path)?.to_str()?.to_owned();
+            let name = name_after(&prefix, path)?.to_str()?.to_owned();
             Some(DirectoryEntry { name, is_directory })
         };
 

@@ -20,14 +20,15 @@ use super::{WORKER, Workers};
 
 /// A future that either its own task or a stand-in polls.
 struct Task {
-    /// Whether its own task has run since all were woken.
+    /// Whether the future's own task has run since all were woken.
     has_run: AtomicBool,
-    /// `None` once it is complete. Nobody waits for this lock: whoever holds it is woken by what the future waits for.
+    /// The future, or `None` once it is complete. No task waits for this lock: its holder is woken by what the future
+    /// waits for.
     future: Mutex<Option<Pin<Box<dyn Future<Output = ()> + Send>>>>,
 }
 
 impl Task {
-    /// Returns `None` if another task is polling the future.
+    /// Polls the future. Returns `None` if another task is polling the future.
     fn poll(&self, context: &mut Context<'_>) -> Option<Poll<()>> {
         let mut future = self.future.try_lock()?;
         let poll = future

@@ -1,4 +1,4 @@
-//! A channel that nobody sends to stands for the disk.
+//! A channel without any messages stands for the disk.
 
 use std::future::poll_fn;
 use std::sync::mpsc;

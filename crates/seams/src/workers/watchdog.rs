@@ -23,15 +23,15 @@ use super::{WORKER, Worker, Workers};
 
 /// The time between two looks at the workers. A call that both see counts as blocked.
 pub(super) const INTERVAL: Duration = Duration::from_millis(20);
-/// After so many intervals without a call, the watchdog sleeps until the next one.
+/// After this many intervals without a call, the watchdog sleeps until the next one.
 const IDLE_INTERVALS: u32 = 25;
-/// After so many intervals without a blocked or slow call, workers use disks again.
+/// After this many intervals without a blocked or slow call, workers use disks again.
 const QUICK_INTERVALS: u32 = 10;
-/// Each connection may wait for a disk on a thread of its own, see [`DiskAccess`](super::DiskAccess). They are limited
-/// elsewhere.
+/// The most threads of the runtime. Each connection may wait for a disk on a thread of its own, see
+/// [`DiskAccess`](super::DiskAccess). They are limited elsewhere.
 const THREADS_MAX: usize = 1 << 20;
-/// The runtime may start so many threads beyond those that wait for disks. Without a free one, nothing would take over
-/// the tasks and sockets of a worker that begins to wait.
+/// The runtime may start this many threads beyond those that wait for disks. Without a free one, nothing would take
+/// over the tasks and sockets of a worker that begins to wait.
 const FREE_THREADS: usize = 8;
 
 /// A runtime whose tasks go on while some of them wait for a disk.
@@ -233,7 +233,7 @@ impl Watchdog {
         self.workers.tasks.wake_all();
     }
 
-    /// Returns none if the runtime stops.
+    /// Waits until calls are blocked, and returns them. Returns none if the runtime stops.
     fn wait_for_blocked_calls(&mut self) -> BTreeSet<Position> {
         let mut idle_intervals = IDLE_INTERVALS;
         while !self.spares.is_stopped() {
@@ -257,7 +257,7 @@ impl Watchdog {
         let is_asleep = &self.workers.is_watchdog_asleep;
         is_asleep.store(true, Ordering::SeqCst);
 
-        // A call that began before that has woken nobody.
+        // A call that began before that has not woken the watchdog.
         if self.positions().iter().any(is_in_call) || self.spares.is_stopped() {
             is_asleep.store(false, Ordering::SeqCst);
         }
