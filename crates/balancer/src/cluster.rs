@@ -9,7 +9,7 @@ use crate::{Move, Racks};
 /// The brokers and partitions of a cluster. The order of both breaks ties, so it should be the same each time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cluster {
-    /// Each broker once. One that holds replicas and is missing here counts as [`BrokerState::Down`].
+    /// The brokers, each listed once. One that holds replicas and is missing here counts as [`BrokerState::Down`].
     pub brokers: Vec<Broker>,
     /// All partitions, also those that must not move.
     pub partitions: Vec<Partition>,
@@ -18,34 +18,34 @@ pub struct Cluster {
 /// A broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broker {
-    /// The id.
+    /// The id of the broker.
     pub id: BrokerId,
-    /// Its `broker.rack`. A broker without one counts for no rack.
+    /// The broker's `broker.rack`. A broker without one counts for no rack.
     pub rack: Option<String>,
     /// Whether replicas may come and go.
     pub state: BrokerState,
-    /// Its log directories. If there are none, the broker chooses the directories itself.
+    /// The broker's log directories. If there are none, the broker chooses the directories itself.
     pub disks: Vec<Disk>,
 }
 
 /// Whether the replicas of a broker may come and go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BrokerState {
-    /// It gives and takes replicas and leaders.
+    /// The broker gives and takes replicas and leaders.
     Open,
-    /// It keeps its replicas and takes no others. It leads its share of them.
+    /// The broker keeps its replicas and takes no others. It leads its share of them.
     Cordoned,
-    /// It keeps its replicas and its place among them, and takes no others.
+    /// The broker keeps its replicas and its place among them, and takes no others.
     Down,
-    /// It gives up all replicas, whether it runs or not.
+    /// The broker gives up all replicas, whether it runs or not.
     Draining,
 }
 
 /// A log directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Disk {
-    /// Whether it takes no replicas. [`Goal::Balance`](crate::Goal::Balance) moves those that it has to the other disks
-    /// of its broker.
+    /// Whether the disk takes no replicas. [`Goal::Balance`](crate::Goal::Balance) moves those that it has to the other
+    /// disks of its broker.
     pub is_cordoned: bool,
     /// How many bytes moves may add, as [`room_bytes`](crate::room_bytes) computes it. With 0, the disk takes not even
     /// an empty replica. `None` if it is not known.
@@ -57,7 +57,7 @@ pub struct Disk {
 pub struct Partition {
     /// Any number that the partitions of one topic share.
     pub topic: u32,
-    /// On different brokers, the preferred leader first.
+    /// The replicas, each on a different broker, with the preferred leader first.
     pub replicas: Vec<Replica>,
     /// The size of one replica.
     pub size_bytes: u64,
@@ -65,12 +65,12 @@ pub struct Partition {
     pub bytes_in: u64,
     /// The bytes per second to consumers.
     pub bytes_out: u64,
-    /// Whether it must stay as it is. It still counts as load.
+    /// Whether the partition must stay as it is. It still counts as load.
     pub is_pinned: bool,
 }
 
 impl Partition {
-    /// Its replica on a broker.
+    /// The partition's replica on a broker.
     #[must_use]
     pub fn replica_on(&self, broker: BrokerId) -> Option<Replica> {
         self.replicas
@@ -79,12 +79,12 @@ impl Partition {
             .find(|replica| replica.broker == broker)
     }
 
-    /// The brokers of its replicas.
+    /// The brokers of the partition's replicas.
     pub fn brokers(&self) -> impl Iterator<Item = BrokerId> {
         self.replicas.iter().map(|replica| replica.broker)
     }
 
-    /// The bytes per second that its leader sends to consumers and followers.
+    /// The bytes per second that the partition's leader sends to consumers and followers.
     pub(crate) fn leader_bytes_out(&self) -> u64 {
         let followers = self.replicas.len().saturating_sub(1) as u64;
         self.bytes_out
@@ -104,11 +104,11 @@ pub struct Replica {
 /// What a broker carries while the preferred leaders lead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Load {
-    /// The number of its replicas.
+    /// The number of the broker's replicas.
     pub replicas: usize,
-    /// The number of partitions whose preferred leader it is.
+    /// The number of partitions that have the broker as their preferred leader.
     pub leaders: usize,
-    /// The size of its replicas.
+    /// The size of the broker's replicas.
     pub size_bytes: u64,
     /// The bytes per second from producers and leaders.
     pub bytes_in: u64,
@@ -163,7 +163,7 @@ impl Cluster {
             .collect()
     }
 
-    /// Becomes the cluster after moves that were planned for it.
+    /// Changes the cluster by the moves that were planned for it.
     pub fn apply(&mut self, moves: &[Move]) {
         for planned in moves {
             self.partitions[planned.partition]

@@ -163,7 +163,7 @@ impl<'a, 'b> Leaders<'a, 'b> {
         None
     }
 
-    /// Lets each broker swap a busy partition for a quiet one. Returns whether any has.
+    /// Lets each broker swap a busy partition for a quiet one. Returns whether any has swapped.
     fn even_out_traffic(&mut self, goal: Goal) -> bool {
         let mut order = self.brokers.clone();
         order.sort_by_key(|broker| self.traffic[*broker]);

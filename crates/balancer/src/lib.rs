@@ -1,6 +1,10 @@
-//! Plans the moves that even out a cluster or drain its brokers. It knows no clock, network or randomness, and carries
-//! nothing out.
+//! Plans the moves that even out a cluster or drain its brokers.
 //!
+//! The caller describes the brokers and partitions as a [`Cluster`], and names a [`Goal`]. It gets a [`Plan`], with at
+//! most one [`Move`] for each partition. The crate knows no clock, network or randomness, and carries nothing out. The
+//! controller, `dohle rebalance` and the console all plan with it.
+//!
+//! # How a plan is made
 //! [`plan`] decides in three stages, none of which disturbs an earlier one:
 //!
 //! 1. which brokers hold each partition (`replicas.rs`), which settles racks, replicas, bytes and inbound traffic;
@@ -62,7 +66,7 @@ impl Goal {
 /// The changes that reach a goal.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// At most one for each partition. They are safe in any order, and help soonest in this one.
+    /// The moves, at most one for each partition. They are safe in any order, and help soonest in this one.
     pub moves: Vec<Move>,
     /// The replicas that have to stay on draining brokers.
     pub stuck: Vec<Stuck>,
@@ -77,7 +81,7 @@ pub struct Plan {
 pub struct Move {
     /// The index in [`Cluster::partitions`].
     pub partition: usize,
-    /// As many as before, the preferred leader first.
+    /// The new replicas, as many as before, with the preferred leader first.
     pub replicas: Vec<Replica>,
 }
 
@@ -113,7 +117,7 @@ pub struct Stuck {
     pub partition: usize,
     /// The draining broker.
     pub broker: BrokerId,
-    /// Why it stays.
+    /// Why the replica stays.
     pub cause: StuckCause,
 }
 

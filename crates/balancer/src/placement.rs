@@ -36,7 +36,7 @@ pub(crate) enum Departures {
 pub(crate) struct Placement<'a> {
     pub(crate) cluster: &'a Cluster,
     pub(crate) nodes: Vec<Node>,
-    /// Includes [`NO_RACK`].
+    /// The number of racks, including [`NO_RACK`].
     pub(crate) rack_count: usize,
     pub(crate) original: Vec<Vec<usize>>,
     pub(crate) current: Vec<Vec<usize>>,
@@ -176,7 +176,7 @@ impl<'a> Placement<'a> {
         self.fits(partition, broker, self.rooms[broker].largest())
     }
 
-    /// Whether a broker with so much `room` can have a partition. A replica that stays after all needs none.
+    /// Whether a broker with this much `room` can have a partition. A replica that stays after all needs none.
     pub(crate) fn fits(&self, partition: usize, broker: usize, room: i128) -> bool {
         self.size(partition) <= room || !self.is_arrival(partition, broker)
     }
@@ -199,9 +199,11 @@ impl<'a> Placement<'a> {
             .or((disks == 1).then_some(0))
             .filter(|disk| *disk < disks);
 
-        disk.filter(|_| {
-            self.departures == Departures::MakeRoom && !self.is_arrival(partition, broker)
-        })
+        if self.departures == Departures::MakeRoom && !self.is_arrival(partition, broker) {
+            disk
+        } else {
+            None
+        }
     }
 
     /// The disk that holds a partition on a broker before the plan.

@@ -13,7 +13,7 @@ pub struct Racks<'a> {
 }
 
 impl<'a> Racks<'a> {
-    /// Takes each broker once, with its `broker.rack`.
+    /// Collects the racks from a list that has each broker once, with its `broker.rack`.
     pub fn new(brokers: impl IntoIterator<Item = (BrokerId, Option<&'a str>)>) -> Self {
         let of_broker: BTreeMap<_, _> = brokers
             .into_iter()

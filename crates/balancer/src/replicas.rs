@@ -361,7 +361,9 @@ impl<'a, 'b> Brokers<'a, 'b> {
                 let key = |it: &usize| (self.weights[*it][resource], *it);
                 let list = &mut held.movable[resource];
                 match list.binary_search_by_key(&key(&partition), key) {
-                    Ok(at) => drop(list.remove(at)),
+                    Ok(at) => {
+                        list.remove(at);
+                    }
                     Err(at) => list.insert(at, partition),
                 }
             }

@@ -20,7 +20,7 @@ pub fn room_bytes(total_bytes: u64, usable_bytes: u64, reserve_bytes: u64) -> Op
 /// The bytes that still fit on each disk of a broker, and the disks that its new replicas have taken them from.
 #[derive(Clone)]
 pub(crate) struct Room {
-    /// Negative for a disk that takes not even an empty replica.
+    /// The free bytes of each disk. They are negative for a disk that takes not even an empty replica.
     free: Vec<i128>,
     booked: HashMap<usize, usize>,
 }

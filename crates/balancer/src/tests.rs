@@ -76,7 +76,8 @@ fn cluster(
     cluster
 }
 
-/// Brokers with about so many random replicas each, some of which are giants, and a last broker without any.
+/// Brokers with about the given number of random replicas each, some of which are giants, and a last broker without
+/// any.
 pub(crate) fn cluster_with_giants(
     seed: u64,
     brokers: usize,
@@ -282,7 +283,8 @@ proptest! {
 
     #[test]
     fn plan_is_the_same_each_time_and_leaves_nothing_to_plan(seed: u64, drains_only: bool) {
-        let (cluster, goal) = (awkward_cluster(seed), if drains_only { Goal::Drain } else { BALANCE });
+        let cluster = awkward_cluster(seed);
+        let goal = if drains_only { Goal::Drain } else { BALANCE };
         prop_assert_eq!(plan(&cluster, goal), plan(&cluster, goal));
         prop_assert_eq!(plan(&after(&cluster, goal), goal).moves, []);
     }
@@ -290,7 +292,8 @@ proptest! {
     #[test]
     fn brokers_end_up_even(seed: u64) {
         let rng = &mut Rng(seed);
-        let (brokers, factor) = (4 + rng.below(4), 2 + rng.below(2));
+        let brokers = 4 + rng.below(4);
+        let factor = 2 + rng.below(2);
         let mut cluster = cluster(rng, brokers, 0, 200, factor);
         cluster.brokers.push(broker(brokers, 0));
         let cluster = after(&cluster, BALANCE);
@@ -307,7 +310,8 @@ proptest! {
     fn drain_copies_exactly_the_replicas_of_the_broker(seed: u64) {
         let (mut cluster, _) = balanced_cluster(seed);
         cluster.brokers[0].state = BrokerState::Draining;
-        let (planned, held) = (plan(&cluster, Goal::Drain), cluster.loads()[&BrokerId(0)]);
+        let planned = plan(&cluster, Goal::Drain);
+        let held = cluster.loads()[&BrokerId(0)];
         prop_assert_eq!(planned.stuck, []);
         prop_assert_eq!(copied(&cluster, &planned.moves), (held.replicas, held.size_bytes));
     }
@@ -334,7 +338,8 @@ proptest! {
         let (mut cluster, racks) = balanced_cluster(seed);
         cluster.brokers.push(broker(cluster.brokers.len(), racks));
         let at_once = copied(&cluster, &plan(&cluster, BALANCE).moves).0;
-        let (mut in_steps, mut seen) = (0, Vec::new());
+        let mut in_steps = 0;
+        let mut seen = Vec::new();
         loop {
             let mut moves = plan(&cluster, BALANCE).moves;
             moves.truncate(5);

@@ -22,7 +22,7 @@ const GROWTH_MAX: usize = 256;
 /// The text of a payload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decoded {
-    /// For text and JSON without a `problem`, these are the bytes of the payload.
+    /// The text. For text and JSON without a `problem`, these are the bytes of the payload.
     pub text: String,
     /// The format that was applied.
     pub format: Format,
@@ -41,7 +41,11 @@ impl Payload<'_> {
     #[must_use]
     pub fn schema_id(&self, format: Option<Format>) -> Option<SchemaId> {
         let is_needed = format.or_else(|| self.announced_format()) == Some(Format::SchemaRegistry);
-        Frame::of(self).filter(|_| is_needed).map(|frame| frame.id)
+        if !is_needed {
+            return None;
+        }
+
+        Frame::of(self).map(|frame| frame.id)
     }
 
     /// The format that the topic, a header or a prefix names.

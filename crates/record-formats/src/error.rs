@@ -10,7 +10,7 @@ pub enum FormatError {
     /// A value needs more bytes than there are.
     #[error("the bytes end in the middle of a value")]
     Short,
-    /// So many bytes follow the value.
+    /// This number of bytes follows the value.
     #[error("bytes are left after the value: {0}")]
     TrailingBytes(usize),
     /// The format has a fixed size.

@@ -21,7 +21,7 @@ pub fn double(value: f64) -> String {
     format!("{digits}{point}E{exponent}")
 }
 
-/// The same for a number of single precision.
+/// Like [`double`], for a number of single precision.
 #[must_use]
 pub fn float(value: f32) -> String {
     // The shortest text of a single is not that of the double with the same value.

@@ -1,9 +1,9 @@
 //! Turns the keys, values and headers of records into text.
 //!
-//! [`decode`] detects the format of a [`Payload`], or applies the one that it is given. It never fails: bytes that do
-//! not fit come back in another format, with the reason. No integer passes through a float. The time and the memory of
-//! a decoder are linear in the size of its input and in the limit on its output, whatever the bytes and their schema
-//! say.
+//! [`decode`] detects the [`Format`] of a [`Payload`], or applies the one that it is given. It never fails: bytes that
+//! do not fit come back in another format, with the reason in their [`Decoded`]. No integer passes through a float. The
+//! time and the memory of a decoder are linear in the size of its input and in the limit on its output, whatever the
+//! bytes and their schema say.
 //!
 //! The crate fetches nothing. If [`Payload::schema_id`] names a schema, the caller gets it from the registry and passes
 //! it in. With that, [`Schema::encode`] also turns the JSON of a value back into a payload.

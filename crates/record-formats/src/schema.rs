@@ -23,20 +23,20 @@ enum Parsed {
 /// What the registry has said about the [id in a payload](crate::Payload::schema_id).
 #[derive(Clone, Copy, Debug)]
 pub enum SchemaLookup<'a> {
-    /// It has the schema.
+    /// The registry has the schema.
     Found(&'a Schema),
-    /// It has no such schema.
+    /// The registry has no such schema.
     Unknown,
-    /// It could not be asked, or its schema cannot be used, for this reason.
+    /// The registry could not be asked, or its schema cannot be used, for this reason.
     Failed(&'a str),
-    /// It was not asked, because too many lookups have preceded this one.
+    /// The registry was not asked, because too many lookups have preceded this one.
     Skipped,
     /// There is no registry, or the payload has no id.
     NoRegistry,
 }
 
 impl Schema {
-    /// Reads a schema that a registry has stored. `references` has the direct and the indirect ones, each behind those
+    /// Reads a schema that a registry has stored. `references` has the direct and the indirect ones, each after those
     /// that it uses.
     ///
     /// # Errors

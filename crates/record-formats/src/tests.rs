@@ -56,7 +56,7 @@ fn shown(decoded: Decoded) -> String {
     decoded.problem.unwrap_or(decoded.text)
 }
 
-/// The field 1 with so many levels of itself within.
+/// The field 1 with the given number of levels of itself within.
 fn nested_protobuf(depth: usize) -> Vec<u8> {
     (0..depth).fold(Vec::new(), |inner, _| {
         [

@@ -33,33 +33,35 @@ use crate::error::{ApiError, Code};
 use crate::server::CLIENT_ID;
 use crate::settings::Anonymous;
 
-/// For how long a login permits reading, before the brokers are asked again. Each change logs in anew.
+/// For how long a login permits reading, before the brokers are asked again. Each change logs in again.
 const LOGIN_LIFETIME: Duration = Duration::from_secs(60);
-/// For how long it does while no broker answers.
+/// For how long a login permits reading while no broker answers.
 const LOGIN_LIFETIME_IN_OUTAGE: Duration = Duration::from_hours(24);
 /// For how long a known caller waits for the brokers to confirm the login. The check goes on after that.
 const CONFIRMATION_WAIT: Duration = Duration::from_secs(1);
 /// For how long refused credentials are refused without asking again.
 const REFUSAL_LIFETIME: Duration = Duration::from_secs(2);
-/// Further logins wait. Those under way count as failures, so they must stay below the limit for an address.
+/// The most logins at a time; further ones wait. Logins under way count as failures, so they must stay below the limit
+/// for an address.
 const CONCURRENT_LOGINS_MAX: usize = 16;
 const LOCKOUT: Duration = Duration::from_secs(60);
 const LOGINS_MAX: usize = 10_000;
 /// The brokers are away if the registry itself cannot log in within this time.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// Brokers may delay a refusal (`connection.failed.authentication.delay.ms`). Silence towards one caller counts as one.
+/// The longest wait for a refusal. Brokers may delay a refusal (`connection.failed.authentication.delay.ms`). Silence
+/// towards one caller counts as one.
 const REFUSAL_DELAY_MAX: Duration = Duration::from_secs(30);
 
 /// Whose rights count.
 pub(crate) enum Caller {
-    /// Without credentials.
+    /// A caller without credentials.
     Anonymous,
     /// The brokers have accepted these credentials with this mechanism.
     User(Credentials, SaslMechanism, Rc<Slot>),
 }
 
 impl Caller {
-    /// For the log.
+    /// The name of the caller, for the log.
     pub(crate) fn name(&self) -> &str {
         match self {
             Self::Anonymous => "ANONYMOUS",
@@ -109,7 +111,7 @@ impl Slot {
         (!has_expired && login.accepted.elapsed() < LOGIN_LIFETIME_IN_OUTAGE).then_some(login)
     }
 
-    /// `None` if the brokers must be asked.
+    /// The outcome of a recent login, or `None` if the brokers must be asked.
     fn recent_outcome(&self) -> Option<Result<SaslMechanism, ApiError>> {
         if matches!(self.verdict.get(), Verdict::Refused(time) if time.elapsed() < REFUSAL_LIFETIME)
         {
@@ -128,7 +130,7 @@ impl Slot {
 }
 
 pub(crate) struct Access {
-    /// Those of the registry's own client. A caller's credentials replace its login.
+    /// The properties of the registry's own client. A caller's credentials replace its login.
     properties: Properties,
     own_cluster: Cluster,
     has_logins: bool,
@@ -137,7 +139,7 @@ pub(crate) struct Access {
     turns: Arc<Semaphore>,
     /// When a guess at a user's password from an address was last turned away.
     lockouts: RefCell<HashMap<(IpAddr, String), Instant>>,
-    /// By the digest of the header, so that no password is kept.
+    /// The logins, by the digest of the header, so that no password is kept.
     logins: RefCell<HashMap<Digest, Rc<Slot>>>,
 }
 
@@ -166,16 +168,14 @@ impl Access {
         peer: IpAddr,
         header: Option<&[u8]>,
     ) -> Result<Caller, ApiError> {
-        let Some(header) = header.filter(|_| self.has_logins) else {
-            return if self.anonymous == Anonymous::None {
-                Err(no_credentials())
-            } else {
-                Ok(Caller::Anonymous)
-            };
+        let header = match header {
+            Some(header) if self.has_logins => header,
+            _ if self.anonymous == Anonymous::None => return Err(no_credentials()),
+            _ => return Ok(Caller::Anonymous),
         };
 
         let credentials = Credentials::parse(header).ok_or_else(no_credentials)?;
-        // Also the right password, or the difference would tell it from the wrong ones.
+        // A lockout also refuses the right password, or the difference would reveal it.
         let lockout = self
             .lockouts
             .borrow()
@@ -215,7 +215,7 @@ impl Access {
 
         let turn = Arc::clone(&self.turns).acquire_owned().await;
 
-        // Only new credentials can be a guess. An application that repeats its old password locks nobody out.
+        // Only new credentials can be a guess. An application that repeats its old password causes no lockout.
         let guess =
             matches!(slot.verdict.get(), Verdict::Unknown).then(|| credentials.guessed_name());
         if let Some(name) = &guess {
@@ -342,7 +342,8 @@ impl Access {
         }
     }
 
-    /// HTTP does not name the mechanism of a password, so the registry tries its own one first, and then the others.
+    /// The mechanisms to try. HTTP does not name the mechanism of a password, so the registry tries its own one first,
+    /// and then the others.
     fn mechanisms(&self, credentials: &Credentials) -> Vec<SaslMechanism> {
         if matches!(credentials, Credentials::Token(_)) {
             return vec![SaslMechanism::OAuthBearer];
@@ -359,7 +360,8 @@ impl Access {
         mechanisms
     }
 
-    /// The credentials never become the text of a property, where they could name a file or end a JAAS option.
+    /// A client that logs in as the caller. The credentials never become the text of a property, where they could name
+    /// a file or end a JAAS option.
     fn cluster_of(
         &self,
         credentials: &Credentials,
@@ -440,7 +442,7 @@ impl Access {
             "the schema registry has denied a change"
         );
 
-        // Brokers tell the rights only to those with Describe.
+        // Brokers report the rights only to callers with Describe.
         Err(Code::Forbidden.because(format!(
             "This change needs the rights Describe and {operation} on {resource}."
         )))
@@ -456,7 +458,7 @@ async fn open(cluster: &Cluster, patience: Duration) -> Result<(), ClientError> 
         .map(drop)
 }
 
-/// The bits of the operations that the client may do. Brokers also tell them for a topic that does not exist.
+/// The bits of the operations that the client may do. Brokers also report them for a topic that does not exist.
 async fn authorized_operations(cluster: &Cluster, right: &Right) -> Result<i32, ClientError> {
     match right {
         Right::Topic(_, topic) => {

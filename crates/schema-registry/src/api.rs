@@ -83,7 +83,7 @@ impl From<Value> for Decision {
 
 type Decided = Result<Decision, ApiError>;
 
-/// How old the state behind a successful answer may be. Errors and changes always need the latest one.
+/// How old the state may be on which a successful answer is based. Errors and changes always need the latest one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Freshness {
     /// The answer never changes.
@@ -135,7 +135,7 @@ pub(crate) fn decide_in_former(
         .then(|| decide(former, None, request).ok())?
 }
 
-/// `cluster_id` is that of the Kafka cluster, if a broker has told it.
+/// Decides a request. `cluster_id` is the id of the Kafka cluster, if a broker has reported it.
 pub(crate) fn decide(state: &State, cluster_id: Option<&str>, request: &ApiRequest) -> Decided {
     if let ["subjects", name, ..] = request.segments()[..] {
         settings::check_no_alias(state, &Subject::within(&request.context, name))?;

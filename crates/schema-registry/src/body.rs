@@ -13,7 +13,8 @@ use crate::error::{ApiError, Code};
 
 /// The largest schema, with the escapes of JSON.
 const BYTES_MAX: usize = 3 * dohle_schemas::limits::TEXT_BYTES_MAX;
-/// So much of each body needs no share of the common memory, so large uploads cannot keep ordinary requests out.
+/// The part of each body that needs no share of the common memory, so that large uploads cannot keep ordinary requests
+/// out.
 const OWN_BYTES: usize = 64 * 1024;
 /// The memory for the rest of all bodies. Further ones are refused.
 const COMMON_BYTES: usize = 16 * BYTES_MAX;
@@ -46,7 +47,8 @@ impl Bodies {
         }
     }
 
-    /// Only lists are refused, so that they cannot keep a schema from a consumer. One of any size fits by itself.
+    /// Takes memory for the text of a list. Only lists are refused, so that they cannot keep a schema from a consumer.
+    /// One of any size fits by itself.
     pub(crate) fn hold_list(&self, text: String) -> Result<Bytes, ApiError> {
         let size_bytes = text.len().saturating_sub(OWN_BYTES).min(COMMON_BYTES);
         let share = Arc::clone(&self.lists)
@@ -76,7 +78,7 @@ impl Bodies {
         body: &mut (impl Body<Data = Bytes> + Unpin),
     ) -> Result<(Bytes, SemaphorePermit<'_>), ApiError> {
         let mut bytes = Vec::new();
-        let mut share = self.take(0)?;
+        let mut share = self.take_share(0)?;
         loop {
             if bytes.len() as u64 + body.size_hint().lower() > BYTES_MAX as u64 {
                 return Err(
@@ -93,14 +95,14 @@ impl Bodies {
                 continue;
             };
 
-            share.merge(self.take(
+            share.merge(self.take_share(
                 (bytes.len() + part.len()).saturating_sub(OWN_BYTES) - share.num_permits(),
             )?);
             bytes.extend_from_slice(&part);
         }
     }
 
-    fn take(&self, size_bytes: usize) -> Result<SemaphorePermit<'_>, ApiError> {
+    fn take_share(&self, size_bytes: usize) -> Result<SemaphorePermit<'_>, ApiError> {
         let taken = self
             .requests
             .try_acquire_many(u32::try_from(size_bytes).unwrap_or(u32::MAX));

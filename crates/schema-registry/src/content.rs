@@ -31,7 +31,7 @@ pub(crate) fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Defaul
 pub(crate) struct Reference {
     /// The name by which the schema knows it.
     pub(crate) name: String,
-    /// Unless it names a context, it is in that of the schema.
+    /// The subject of the version. Unless it names a context, it is in the context of the schema.
     pub(crate) subject: String,
     pub(crate) version: i32,
 }
@@ -60,12 +60,12 @@ pub(crate) struct Metadata {
 /// A schema with all that determines its id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Content {
-    /// Another registry may have stored a type that we do not know.
+    /// The name of the type. Another registry may have stored a type that we do not know.
     pub(crate) type_name: String,
     pub(crate) text: String,
     pub(crate) references: Vec<Reference>,
     pub(crate) metadata: Option<Box<Metadata>>,
-    /// Only another registry can have stored one. Clients that apply its rules still get it.
+    /// The rule set. Only another registry can have stored one. Clients that apply its rules still get it.
     pub(crate) rule_set: Option<Box<Value>>,
 }
 
@@ -99,8 +99,8 @@ impl Content {
         Uuid::from_bytes(hash.finalize().into())
     }
 
-    /// Its members in answers and records. Old clients fail on members that they do not know, so empty ones are left
-    /// out.
+    /// The schema's members in answers and records. Old clients fail on members that they do not know, so empty ones
+    /// are left out.
     pub(crate) fn members(&self) -> Map<String, Value> {
         let members = [
             ("schema", Some(json!(self.text))),
@@ -128,7 +128,7 @@ impl Content {
 pub(crate) struct StoredSchema {
     pub(crate) content: Content,
     pub(crate) guid: Uuid,
-    /// Of the lookup texts of the schema and of its normalized form, once a lookup has needed them. `None` if it does
-    /// not parse.
+    /// The digests of the lookup texts of the schema and of its normalized form, once a lookup has needed them. `None`
+    /// if it does not parse.
     pub(crate) lookup_digests: [OnceCell<Option<Digest>>; 2],
 }

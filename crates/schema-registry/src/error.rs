@@ -66,7 +66,7 @@ impl ApiError {
         ))
     }
 
-    /// Whether the brokers may do it a moment later.
+    /// Whether the request may succeed a moment later.
     pub(crate) fn is_temporary(&self) -> bool {
         self.code == Code::StoreTimedOut
     }

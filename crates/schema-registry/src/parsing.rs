@@ -10,16 +10,16 @@ use crate::error::{ApiError, Code};
 use crate::state::{Entry, State};
 use crate::subject::Subject;
 
-/// A schema's direct and indirect references, each behind those that it uses.
+/// A schema's direct and indirect references, each after those that it uses.
 pub(crate) struct Dependencies<'a> {
     state: &'a State,
     references: Vec<Reference<'a>>,
-    /// A version may be known by several names.
+    /// The references so far. A version may be known by several names.
     seen: HashSet<(&'a str, &'a Subject, i32)>,
 }
 
 impl<'a> Dependencies<'a> {
-    /// Those of a schema of `subject`. They may be softly deleted.
+    /// The references of a schema of `subject`. They may be softly deleted.
     pub(crate) fn of(
         state: &'a State,
         subject: &Subject,

@@ -1,6 +1,6 @@
 //! The records of the topic, in Confluent's form.
 //!
-//! Our own notes have a key of the type `NOOP` with the extra member `dohle`, which other registries pass over.
+//! Our own notes have a key of the type `NOOP` with the extra member `dohle`, which other registries ignore.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -19,14 +19,14 @@ pub(crate) enum Key {
     Schema(Subject, i32),
     Config(Subject),
     Mode(Subject),
-    /// Its value has the version up to which all are softly deleted.
+    /// The deletion of a subject. Its value has the version up to which all are softly deleted.
     DeleteSubject(Subject),
-    /// Its value has the highest id of a context, whose schema compaction may have removed.
+    /// A note whose value has the highest id of a context, whose schema compaction may have removed.
     HighestId(String),
-    /// Its value has the id below which no context gives out any, and the log start offset at which an operator has
-    /// chosen it.
+    /// A note whose value has the id below which no context gives out any, and the log start offset at which an
+    /// operator has chosen it.
     NextId,
-    /// Its value has the offset before which an operator has accepted the records of other registries.
+    /// A note whose value has the offset before which an operator has accepted the records of other registries.
     TakeOver,
     /// The guard topic was created for this topic, and not for an earlier one of its name.
     Guard,
@@ -69,7 +69,7 @@ impl Key {
         Some((key, members.seq))
     }
 
-    /// Compaction compares bytes, so the members have Confluent's order.
+    /// Encodes the key. Compaction compares bytes, so the members have Confluent's order.
     pub(crate) fn encode(&self) -> Bytes {
         let named = |subject: &Subject| match subject.as_str() {
             "" => String::new(),
@@ -117,7 +117,7 @@ impl Key {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Record {
     pub(crate) key: Bytes,
-    /// `None` for a tombstone.
+    /// The value, or `None` for a tombstone.
     pub(crate) value: Option<Bytes>,
 }
 

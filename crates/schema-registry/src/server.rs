@@ -190,7 +190,8 @@ impl Client {
     }
 }
 
-/// Callers get the rights of the registry's account only if it has none, or the operator says so.
+/// What callers without credentials may do. They get the rights of the registry's account only if it has none, or the
+/// operator says so.
 fn anonymous_access(
     chosen: Option<Anonymous>,
     has_logins: bool,
@@ -216,7 +217,7 @@ fn warn_of_exposure(settings: &Settings, has_logins: bool, anonymous: Anonymous)
     }
 
     if matches!(anonymous, Anonymous::Write | Anonymous::WriteWithoutAcls) {
-        tracing::warn!(%address, "whoever reaches the schema registry can change it without a login");
+        tracing::warn!(%address, "anyone who reaches the schema registry can change it without a login");
     }
 }
 

@@ -29,9 +29,9 @@ use crate::topic::{Failure, Topic, Transaction};
 const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 /// No further attempt at catching up begins after this time. It outlasts the session of a frozen broker.
 const FAILOVER_TIME_MAX: Duration = Duration::from_secs(12);
-/// The same for a change, which may also have to compete with other instances.
+/// The time limit for the attempts at a change, which may also have to compete with other instances.
 const CHANGE_TIME_MAX: Duration = Duration::from_secs(20);
-/// The pause between attempts to write down lost ids.
+/// The delay between attempts to write down lost ids.
 const RECORD_AGAIN: Duration = Duration::from_secs(2);
 
 pub(crate) struct Service {
@@ -295,7 +295,7 @@ impl Service {
         }
     }
 
-    /// `unsure` is the last transaction that may have been committed, with its answer.
+    /// Makes one attempt at a change. `unsure` is the last transaction that may have been committed, with its answer.
     async fn attempt<'a>(
         &'a self,
         request: &ApiRequest,

@@ -35,7 +35,8 @@ pub(crate) enum Anonymous {
     Read,
     /// Also the changes for which the registry's own account has the right.
     Write,
-    /// The same unless the cluster has ACLs, whose `User:ANONYMOUS` may be a super user. Nobody has chosen this.
+    /// Like `Write`, unless the cluster has ACLs, whose `User:ANONYMOUS` may be a super user. The operator has not
+    /// chosen this.
     WriteWithoutAcls,
 }
 
@@ -46,11 +47,11 @@ pub struct Settings {
     /// Whether a free port may replace a busy one.
     pub(crate) takes_any_port: bool,
     pub(crate) tls: Option<ServerTls>,
-    /// Only a console needs it, so an error does not stop the registry.
+    /// What a client needs for HTTPS. Only a console needs it, so an error does not stop the registry.
     pub(crate) client_tls: Result<Option<ClientTls>, String>,
     pub(crate) topic: String,
     pub(crate) replication_factor: i16,
-    /// `None` leaves it to the way in which the registry connects.
+    /// What callers without credentials may do. `None` leaves it to the way in which the registry connects.
     pub(crate) anonymous: Option<Anonymous>,
 }
 

@@ -19,7 +19,7 @@ pub(crate) enum Origin {
     Own,
     /// Another registry, or a program that copies topics, has written it.
     Foreign,
-    /// Its transaction was aborted.
+    /// The record's transaction was aborted.
     Aborted,
 }
 
@@ -35,7 +35,7 @@ pub(crate) struct Version {
     pub(crate) schema: Rc<StoredSchema>,
     /// See [`SchemaValue::unknown`].
     pub(crate) unknown: Option<Box<Map<String, Value>>>,
-    /// Of its latest record.
+    /// The offset of the version's latest record.
     offset: i64,
 }
 
@@ -47,12 +47,12 @@ pub(crate) struct Entry<'a> {
     pub(crate) version: &'a Version,
 }
 
-/// Each context counts its own ids.
+/// The ids of a context. Each context counts its own ids.
 #[derive(Debug, Default)]
 struct Context {
-    /// It never falls.
+    /// The highest id that was given out. It never falls.
     highest_id: i32,
-    /// The highest one in the topic. It is lower if the topic has lost records that this instance has seen.
+    /// The highest id in the topic. It is lower if the topic has lost records that this instance has seen.
     recorded_id: i32,
     /// The versions that have an id, by that id and the offset of their record.
     holders: BTreeMap<(i32, i64), VersionName>,
@@ -72,14 +72,14 @@ pub(crate) struct State {
     spellings: HashMap<Key, BTreeSet<Bytes>>,
     last_foreign_offset: Option<i64>,
     taken_over_before: i64,
-    /// The offset behind the last record that has counted.
+    /// The offset after the last record that has counted.
     end_offset: i64,
     /// The records that were unreadable, or invalid at their offset.
     skipped_records: u64,
     first_skipped_offset: Option<i64>,
     /// The ids, with their contexts, that this instance has seen with different schemas.
     ambiguous_ids: BTreeSet<(String, i32)>,
-    /// Compaction leaves it at zero, so any other value means that records are lost.
+    /// The start offset of the topic. Compaction leaves it at zero, so any other value means that records are lost.
     log_start_offset: i64,
     /// The log start offset at which an operator has last chosen the next id.
     accepted_start_offset: i64,
@@ -145,7 +145,7 @@ impl State {
         self.ambiguous_ids.extend(changed);
     }
 
-    /// The same for the id of one version.
+    /// Like [`Self::compare_ids`], for the id of one version.
     pub(crate) fn compare_version(&mut self, earlier: &Self, subject: &Subject, number: i32) {
         let changed = self
             .version(subject, number)
@@ -205,7 +205,7 @@ impl State {
         true
     }
 
-    /// Takes in the next record of the topic.
+    /// Applies the next record of the topic.
     pub(crate) fn apply(&mut self, offset: i64, record: &Record, origin: Origin) {
         let decoded = Key::decode(&record.key);
         if matches!(decoded, Some((Key::End, _))) {
@@ -220,7 +220,7 @@ impl State {
             self.last_foreign_offset = Some(offset);
         }
 
-        // Redpanda takes an empty value for a tombstone.
+        // Redpanda treats an empty value as a tombstone.
         let value = record.value.as_ref().filter(|value| !value.is_empty());
         let applied = decoded.and_then(|(key, valid_at)| match value {
             Some(value) => {
@@ -250,7 +250,8 @@ impl State {
         }
     }
 
-    /// Even the id of a record that does not count is never given out, because other registries may have served it.
+    /// Notes the id in a record. Even the id of a record that does not count is never given out, because other
+    /// registries may have served it.
     fn note_id(&mut self, key: &Key, value: &Value, origin: Origin) {
         let context = match key {
             Key::Schema(subject, _) => subject.context(),
@@ -286,7 +287,7 @@ impl State {
         }
     }
 
-    /// `None` if the value is unreadable.
+    /// Applies a record with a value. `None` if the value is unreadable.
     fn put(&mut self, key: Key, value: Value, offset: i64, origin: Origin) -> Option<()> {
         match key {
             Key::Schema(subject, number) => {
@@ -304,7 +305,9 @@ impl State {
                         .collect(),
                 );
             }
-            Key::Mode(scope) => drop(self.modes.insert(scope, value["mode"].as_str()?.to_owned())),
+            Key::Mode(scope) => {
+                self.modes.insert(scope, value["mode"].as_str()?.to_owned());
+            }
             Key::DeleteSubject(subject) => {
                 // Redpanda names no version, and means all.
                 let last = value
@@ -336,8 +339,12 @@ impl State {
     fn remove(&mut self, key: Key) {
         match key {
             Key::Schema(subject, number) => self.remove_version(&(subject, number)),
-            Key::Config(scope) => drop(self.configs.remove(&scope)),
-            Key::Mode(scope) => drop(self.modes.remove(&scope)),
+            Key::Config(scope) => {
+                self.configs.remove(&scope);
+            }
+            Key::Mode(scope) => {
+                self.modes.remove(&scope);
+            }
             Key::DeleteSubject(_)
             | Key::HighestId(_)
             | Key::NextId
@@ -641,7 +648,7 @@ fn targets<'a>(
         .map(|it| (Subject::within(subject.context(), &it.subject), it.version))
 }
 
-/// The same with the names by which the schema knows them.
+/// Like [`targets`], with the names by which the schema knows the versions.
 pub(crate) fn named_targets<'a>(
     subject: &'a Subject,
     content: &'a Content,

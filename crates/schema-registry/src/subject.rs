@@ -40,17 +40,17 @@ impl Subject {
         &self.0
     }
 
-    /// It begins with a dot.
+    /// The context, which begins with a dot.
     pub(crate) fn context(&self) -> &str {
         split(&self.0).map_or(DEFAULT_CONTEXT, |(context, _)| context)
     }
 
-    /// Without the context.
+    /// The name without the context.
     pub(crate) fn name(&self) -> &str {
         split(&self.0).map_or(&self.0, |(_, name)| name)
     }
 
-    /// Adds its context, also the default one, to a name that has none.
+    /// Adds the subject's context, also the default one, to a name that has none.
     pub(crate) fn qualify(&self, text: &str) -> String {
         if split(text).is_some() {
             text.to_owned()
@@ -59,7 +59,7 @@ impl Subject {
         }
     }
 
-    /// Where its settings come from, the nearest first.
+    /// Where the subject's settings come from, the nearest first.
     pub(crate) fn scopes(&self) -> [Self; 4] {
         [
             self.clone(),
@@ -87,7 +87,7 @@ impl Subject {
         Err(Code::InvalidSubject.because(format!("The name of the subject {problem}.")))
     }
 
-    /// The topic whose ACLs protect it. That topic need not exist.
+    /// The topic whose ACLs protect the subject. That topic need not exist.
     pub(crate) fn topic(&self) -> String {
         let name = self.name();
         let topic = name

@@ -33,7 +33,7 @@ type Producer = (i64, i16);
 struct Progress {
     /// The state has all records before this offset. `None` until the topic was read once.
     position: Option<i64>,
-    /// Why it cannot read now.
+    /// Why the follower cannot read now.
     failure: Option<ApiError>,
 }
 
@@ -58,9 +58,9 @@ pub(crate) struct Topic {
     contents: RefCell<Contents>,
     progress: watch::Sender<Progress>,
     cluster_id: RefCell<Option<String>>,
-    /// Ends the follower's pause, because a request waits for it.
+    /// Ends the follower's wait, because a request waits for it.
     demand: Notify,
-    /// Tells that the whole topic was read.
+    /// Signals that the whole topic was read.
     reloads: Notify,
     /// The last stable offset, and when the question for it has begun.
     stable_end: Mutex<Option<(Instant, Result<i64, ApiError>)>>,
@@ -133,7 +133,7 @@ impl Topic {
         self.wait_for(end?).await
     }
 
-    /// Zero if the topic does not exist.
+    /// The end offset of the topic, or zero if it does not exist.
     async fn end_offset(&self, level: IsolationLevel) -> Result<i64, ApiError> {
         let cluster = self.cluster.operation_within("listOffsets", PATIENCE);
         loop {
@@ -151,7 +151,7 @@ impl Topic {
         }
     }
 
-    /// `None` if the topic does not exist.
+    /// Opens a reader of the topic. `None` if it does not exist.
     async fn open(&self, cluster: &Cluster) -> Result<Option<TopicReader>, ClientError> {
         let reader = match TopicReader::open(cluster, &self.name, PATIENCE).await {
             Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {

@@ -8,9 +8,9 @@ pub enum SchemaError {
     Syntax {
         /// What would be valid.
         expected: &'static str,
-        /// Counted from 1.
+        /// The line, counted from 1.
         line: usize,
-        /// In characters, counted from 1.
+        /// The column in characters, counted from 1.
         column: usize,
     },
     /// Neither the schema nor its references define the type with this name.

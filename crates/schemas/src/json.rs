@@ -178,7 +178,7 @@ impl fmt::Display for Quoted<'_> {
 
 struct Parser<'a> {
     text: &'a str,
-    /// In bytes.
+    /// The position in the text, in bytes.
     position: usize,
 }
 
@@ -191,8 +191,8 @@ impl<'a> Parser<'a> {
         SchemaError::syntax(expected, self.text, self.position)
     }
 
-    /// Moves behind `token` if the rest begins with it.
-    fn take(&mut self, token: &str) -> bool {
+    /// Moves past `token` if the rest begins with it.
+    fn consume(&mut self, token: &str) -> bool {
         let is_next = self.rest().starts_with(token);
         self.position += if is_next { token.len() } else { 0 };
         is_next
@@ -209,9 +209,9 @@ impl<'a> Parser<'a> {
         loop {
             self.take_while(|it| matches!(it, ' ' | '\t' | '\n' | '\r'));
 
-            if self.take("//") {
+            if self.consume("//") {
                 self.take_while(|it| !matches!(it, '\n' | '\r'));
-            } else if self.take("/*") {
+            } else if self.consume("/*") {
                 self.position += self
                     .rest()
                     .find("*/")
@@ -233,24 +233,24 @@ impl<'a> Parser<'a> {
 
         self.skip_space()?;
 
-        if self.take("{") {
+        if self.consume("{") {
             self.members(depth + 1).map(Json::Object)
-        } else if self.take("[") {
+        } else if self.consume("[") {
             self.items(depth + 1).map(Json::Array)
-        } else if self.take("\"") {
+        } else if self.consume("\"") {
             self.string().map(Json::String)
-        } else if self.take("null") {
+        } else if self.consume("null") {
             Ok(Json::Null)
-        } else if self.take("true") {
+        } else if self.consume("true") {
             Ok(Json::Bool(true))
-        } else if self.take("false") {
+        } else if self.consume("false") {
             Ok(Json::Bool(false))
         } else {
             self.number()
         }
     }
 
-    /// Moves behind the comma before the next item, or behind `end`. Returns whether an item follows.
+    /// Moves past the comma before the next item, or past `end`. Returns whether an item follows.
     fn continues(
         &mut self,
         is_first: bool,
@@ -259,11 +259,11 @@ impl<'a> Parser<'a> {
     ) -> Result<bool, SchemaError> {
         self.skip_space()?;
 
-        if self.take(end) {
+        if self.consume(end) {
             return Ok(false);
         }
 
-        if is_first || self.take(",") {
+        if is_first || self.consume(",") {
             Ok(true)
         } else {
             Err(self.error(expected))
@@ -301,30 +301,30 @@ impl<'a> Parser<'a> {
     fn name(&mut self) -> Result<String, SchemaError> {
         self.skip_space()?;
 
-        if !self.take("\"") {
+        if !self.consume("\"") {
             return Err(self.error("a name in double quotes"));
         }
 
         let name = self.string()?;
         self.skip_space()?;
 
-        if self.take(":") {
+        if self.consume(":") {
             Ok(name)
         } else {
             Err(self.error("a colon"))
         }
     }
 
-    /// Reads a string from behind its first quote.
+    /// Reads a string whose first quote has been read.
     fn string(&mut self) -> Result<String, SchemaError> {
         let mut text = String::new();
         loop {
             text.push_str(self.take_while(|it| it >= ' ' && !matches!(it, '"' | '\\')));
 
-            if self.take("\"") {
+            if self.consume("\"") {
                 return Ok(text);
             }
-            if !self.take("\\") {
+            if !self.consume("\\") {
                 return Err(self.error("the double quote that ends the string"));
             }
 
@@ -349,7 +349,7 @@ impl<'a> Parser<'a> {
             'u' => {
                 let first = self.code_unit()?;
                 let is_first_half = (0xd800..0xdc00).contains(&first);
-                let second = if is_first_half && self.take("\\u") {
+                let second = if is_first_half && self.consume("\\u") {
                     self.code_unit()
                 } else {
                     None
@@ -375,17 +375,17 @@ impl<'a> Parser<'a> {
     fn number(&mut self) -> Result<Json, SchemaError> {
         let start = self.position;
         let digits = |parser: &mut Self| parser.take_while(|it| it.is_ascii_digit());
-        self.take("-");
+        self.consume("-");
 
         let whole = digits(self);
         let mut is_valid = whole == "0" || whole.starts_with(|it| it != '0');
 
-        if self.take(".") {
+        if self.consume(".") {
             is_valid &= !digits(self).is_empty();
         }
 
-        if self.take("e") || self.take("E") {
-            let _has_sign = self.take("+") || self.take("-");
+        if self.consume("e") || self.consume("E") {
+            let _has_sign = self.consume("+") || self.consume("-");
             is_valid &= !digits(self).is_empty();
         }
 

@@ -1,6 +1,6 @@
 //! JSON Schema, in the drafts 4, 6, 7, 2019-09 and 2020-12.
 //!
-//! `$schema` chooses the draft. Without it, or if it names a meta-schema of somebody's own, the draft is 7. A `$ref`
+//! `$schema` chooses the draft. Without it, or if it names a custom meta-schema, the draft is 7. A `$ref`
 //! leads into the document or into one of its references, and nothing is fetched.
 
 mod address;

@@ -17,7 +17,7 @@ pub enum SchemaType {
 }
 
 impl SchemaType {
-    /// All of them, in the order in which a registry lists them.
+    /// All types, in the order in which a registry lists them.
     pub const ALL: [Self; 3] = [Self::Json, Self::Protobuf, Self::Avro];
 
     /// The value of `schemaType` in the API of a registry.
@@ -49,7 +49,7 @@ pub struct Reference<'a> {
 /// How much a parser demands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Strictness {
-    /// Somebody wants to register the schema, so it must keep all rules of its language.
+    /// A client wants to register the schema, so it must keep all rules of its language.
     New,
     /// A registry has accepted the schema already. The parser accepts whatever it can understand.
     Stored,
@@ -67,7 +67,7 @@ pub enum Schema {
 }
 
 impl Schema {
-    /// Reads a schema. `references` has the direct and the indirect ones, each behind those that it uses.
+    /// Reads a schema. `references` has the direct and the indirect ones, each after those that it uses.
     ///
     /// # Errors
     /// If a text is malformed or too large, or if something that it uses is missing.
@@ -92,7 +92,7 @@ impl Schema {
         })
     }
 
-    /// Its language.
+    /// The language of the schema.
     #[must_use]
     pub fn schema_type(&self) -> SchemaType {
         match self {
@@ -122,7 +122,7 @@ impl Schema {
         }
     }
 
-    /// A text that two schemas share if a lookup within a subject takes one for the other, although their canonical
+    /// A text that two schemas share if a lookup within a subject treats them as the same, although their canonical
     /// texts differ. It covers the references.
     #[must_use]
     pub fn lookup_text(&self) -> String {

@@ -142,9 +142,9 @@ pub enum AcknowledgeError {
     FirstOffsetNotInFlight,
     /// A batch ends after the records in flight.
     LastOffsetNotInFlight,
-    /// Nobody holds the lock of an in-flight batch, for example because it has expired.
+    /// No member holds the lock of an in-flight batch, for example because it has expired.
     BatchNotAcquired,
-    /// Nobody holds the lock of a part of an in-flight batch.
+    /// No member holds the lock of a part of an in-flight batch.
     OffsetNotAcquired,
     /// Another member holds the lock of an in-flight batch.
     BatchOfOtherMember,

@@ -15,7 +15,7 @@ pub const FINAL_EPOCH: i32 = -1;
 
 /// A session of up to this weight always has room, so that large ones cannot keep out all others.
 const FREE_WEIGHT: usize = 16;
-/// So many bytes of a group's id weigh as much as a partition.
+/// The number of bytes of a group's id that weigh as much as a partition.
 const BYTES_PER_PARTITION: usize = 128;
 
 /// A partition as the requests of share groups name it.
@@ -213,10 +213,10 @@ impl ShareSession {
 #[derive(Debug)]
 struct CachedSession<S> {
     session: S,
-    /// Ends with the session, although requests may still hold that.
+    /// A token that ends with the session, although requests may still hold the session itself.
     _life: Arc<()>,
     connection: u64,
-    /// Its part of the weight of the cache.
+    /// The session's part of the weight of the cache.
     weight: usize,
 }
 

@@ -13,7 +13,7 @@ const IDLE_CAPACITY: usize = 8;
 pub enum DeadLetterCause {
     /// A member has rejected them.
     Rejected,
-    /// Their last permitted delivery has failed.
+    /// The records' last permitted delivery has failed.
     DeliveryCountExceeded,
 }
 
@@ -23,7 +23,7 @@ pub(crate) struct Lock {
     pub(crate) member: Arc<str>,
     pub(crate) expires: Duration,
     /// What the member has said in an acknowledgement that could not be written. Unless it says something else, that
-    /// applies when the lock ends, because a failure of the broker is none of the record.
+    /// applies when the lock ends, because a failure of the broker is not a failure of the record.
     pub(crate) unwritten: Option<Outcome>,
     /// Whether the member is closing its session. What it releases then has not failed, and gets no pause.
     pub(crate) is_handed_over: bool,
@@ -82,7 +82,7 @@ impl From<Outcome> for RecordState {
 /// Whether the share coordinator knows a state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Persistence {
-    /// It knows the state, or does not need to.
+    /// The coordinator knows the state, or does not need to.
     Written,
     /// The state goes with the next write, but does not cause one.
     Deferred,
@@ -104,7 +104,7 @@ impl Persistence {
 /// Consecutive offsets in the same state.
 #[derive(Clone, Debug)]
 pub(crate) struct Span {
-    /// Never empty.
+    /// The offsets, of which there is at least one.
     pub(crate) offsets: Range<i64>,
     /// The offsets that were first acquired together with these, and are delivered together again: Kafka's in-flight
     /// batch. `None` if nothing is known of a delivery.
@@ -146,7 +146,7 @@ impl Span {
         self.is_paused() || (self.is_available() && self.delivery_count > 0)
     }
 
-    /// Whether the start offset may pass it.
+    /// Whether the start offset may pass the span.
     pub(crate) fn is_finished(&self) -> bool {
         self.state.is_terminal() && !self.persistence.is_pending()
     }

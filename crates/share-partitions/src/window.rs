@@ -82,11 +82,11 @@ pub struct WindowSummary {
     pub start_offset: Offset,
     /// The number of offsets in the window.
     pub in_flight: u64,
-    /// How many of them are locked by members.
+    /// The number of offsets in the window that are locked by members.
     pub acquired: u64,
-    /// How many of them wait for the end of a pause.
+    /// The number of offsets in the window that wait for the end of a pause.
     pub paused: u64,
-    /// How many of them are acknowledged or archived.
+    /// The number of offsets in the window that are acknowledged or archived.
     pub complete: u64,
     /// The deliveries after the first one of a record, since the window was created.
     pub redeliveries: u64,
@@ -243,8 +243,8 @@ impl Window {
         self.spans.len()
     }
 
-    /// The most ranges that it can have without a further acquisition: members may acknowledge each acquired record
-    /// differently.
+    /// The most ranges that the window can have without a further acquisition: members may acknowledge each acquired
+    /// record differently.
     #[must_use]
     pub fn span_count_max(&self) -> usize {
         let parts = |span: &Span| match span.state {

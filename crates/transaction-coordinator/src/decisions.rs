@@ -74,7 +74,7 @@ impl Decision {
 }
 
 impl Operation {
-    /// Decides about the operation. `feature_level` is that of `transaction.version` in the cluster.
+    /// Decides about the operation. `feature_level` is the level of `transaction.version` in the cluster.
     pub(crate) fn decide(
         &self,
         known: Option<&TransactionMetadata>,
@@ -113,7 +113,7 @@ impl Operation {
             } => match check(known, *producer) {
                 Err(error) => Decision::Fail(error),
                 // Older clients use one epoch for many transactions, so a coordinator that was replaced without knowing
-                // it could take a new transaction for the one that it remembers. It finds out when it
+                // it could mistake a new transaction for the one that it remembers. It finds out when it
                 // cannot commit the record.
                 Ok(known)
                     if *client_version >= EPOCH_PER_TRANSACTION

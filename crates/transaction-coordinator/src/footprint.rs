@@ -12,12 +12,12 @@ use crate::decisions::{Decision, Operation};
 use crate::open_transactions::ProducerClient;
 use crate::transaction::{Partitions, TransactionMetadata};
 
-/// A transactional id without an open transaction.
+/// The memory of a transactional id without an open transaction.
 pub(crate) fn id_bytes(id: &str) -> usize {
     entry_bytes::<Arc<str>, TransactionMetadata>() + text_bytes(id)
 }
 
-/// The partitions of a transaction.
+/// The memory of the partitions of a transaction.
 pub(crate) fn partitions_bytes(partitions: &Partitions) -> usize {
     let topics = partitions
         .iter()
@@ -25,7 +25,7 @@ pub(crate) fn partitions_bytes(partitions: &Partitions) -> usize {
     tree_bytes::<TopicName, BTreeSet<i32>>(partitions.len()) + topics.sum::<usize>()
 }
 
-/// The client of a transactional id. Its entry may have a copy of the id.
+/// The memory of the client of a transactional id. Its entry may have a copy of the id.
 pub(crate) fn client_bytes(id: &str, client: &ClientIdentity) -> usize {
     let names_bytes = text_bytes(id) + client.client_id.as_deref().map_or(0, text_bytes);
     entry_bytes::<Arc<str>, ProducerClient>() + shared_bytes::<ClientIdentity>() + names_bytes

@@ -19,11 +19,11 @@ pub(crate) struct ListFilter {
     pub(crate) has_states: bool,
     /// The names of these states.
     pub(crate) states: BTreeSet<String>,
-    /// Empty for all.
+    /// The wanted producer ids, or none for all.
     pub(crate) producer_ids: BTreeSet<i64>,
     /// Only transactions that have been running for longer than this, in milliseconds. Negative for all.
     pub(crate) duration_ms: i64,
-    /// For the whole transactional id.
+    /// A pattern that the whole transactional id must match.
     pub(crate) pattern: Option<Regex>,
 }
 

@@ -12,8 +12,8 @@ use crate::transaction::{Partitions, ProducerIdAndEpoch};
 /// It ends with the transaction, and also when this broker stops coordinating it, even if it begins again later: the
 /// next coordinator issues a new one. Producers may use the same epoch for all their transactions, so that only the
 /// epoch of the coordinator tells a partition that a marker is old. Therefore a transaction is complete once the
-/// markers of its *current* coordinator are written. Those of its predecessors may be on their way still, and could
-/// otherwise end the next transaction.
+/// markers of its *current* coordinator are written. The markers of its predecessors may still be on their way, and
+/// could otherwise end the next transaction.
 #[derive(Clone, Debug)]
 pub struct MarkerLease(Weak<()>);
 
@@ -46,7 +46,7 @@ pub struct OutgoingMarkers {
     pub transactional_id: Arc<str>,
     /// The partition of `__transaction_state` that holds the transaction.
     pub coordinator_partition: i32,
-    /// Ends when nobody needs the markers any more.
+    /// The lease, which ends when the markers are no longer needed.
     pub lease: MarkerLease,
     /// The producer, with the epoch that the markers carry.
     pub producer: ProducerIdAndEpoch,

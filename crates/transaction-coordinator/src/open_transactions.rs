@@ -32,7 +32,7 @@ impl ProducerClient {
 }
 
 impl TransactionShard {
-    /// The transactions that have begun and are not complete: that of one transactional id, or with `None` all.
+    /// The transactions that have begun and are not complete: the one of a single transactional id, or with `None` all.
     pub(crate) fn open_transactions(
         &self,
         only: Option<&str>,

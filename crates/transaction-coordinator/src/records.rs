@@ -86,7 +86,7 @@ impl TransactionRecord {
 
         let version = Reader::new(value).int16()?;
         let value = match decode_versioned::<TransactionLogValue>(value) {
-            // Left behind by a newer release. Kafka ignores it, too.
+            // A newer release has written it. Kafka ignores it, too.
             Err(DecodeError::Version(version)) => return Err(ReplayError::UnknownType(version)),
             value => value?,
         };

@@ -36,7 +36,7 @@ const TRANSACTION_TOPIC: &str = "__transaction_state";
 /// The first version of EndTxn whose response has a new epoch.
 const NEW_EPOCH_FROM: i16 = 5;
 
-/// The pause before another attempt to complete a transaction.
+/// The delay before another attempt to complete a transaction.
 const COMPLETE_AGAIN_AFTER: Duration = Duration::from_millis(50);
 
 /// Provides producer ids that have never been used.
@@ -250,7 +250,7 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Adds partitions to a producer's transaction, which begins if none is open. `has_own_epoch` tells whether the
+    /// Adds partitions to a producer's transaction, which begins if none is open. `has_own_epoch` says whether the
     /// producer gets a new epoch for each transaction.
     ///
     /// # Errors
@@ -279,7 +279,7 @@ impl TransactionCoordinator {
     /// `verify_only` returns those that do not belong to the transaction.
     ///
     /// `logged_epoch` is the producer's highest epoch in their logs, or -1. If it is beyond the coordinator's, a power
-    /// cut has taken the end of the coordinator's log, and the partitions would refuse each new instance of the
+    /// cut has lost the end of the coordinator's log, and the partitions would refuse each new instance of the
     /// producer. So this one is fenced, and the next one gets a new producer id.
     ///
     /// # Errors
@@ -497,8 +497,8 @@ impl TransactionCoordinator {
         }
     }
 
-    /// The open transactions that this broker coordinates, in no order: that of one transactional id, or with `None`
-    /// all.
+    /// The open transactions that this broker coordinates, in no order: the one of a single transactional id, or with
+    /// `None` all.
     ///
     /// # Errors
     /// The error code for the client, if a partition is loading or unavailable.

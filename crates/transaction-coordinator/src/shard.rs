@@ -106,7 +106,7 @@ enum MarkerProgress {
 
 pub(crate) type TransactionEffects = Effects<TransactionShard>;
 
-/// The pause before a failed write of a transaction that is ending is repeated.
+/// The delay before a failed write of a transaction that is ending is repeated.
 const RESUME_AFTER: Duration = Duration::from_millis(500);
 
 /// All transactional ids of one partition.
@@ -289,10 +289,10 @@ impl TransactionShard {
 
     /// Sends the markers of a transaction whose outcome is committed, unless that has been done.
     fn send_markers(&mut self, id: &Arc<str>, now: Now, effects: &mut TransactionEffects) {
-        let (Some(ending), Some(transaction)) = (
-            self.pending_completions.get_mut(id),
-            self.transactions.get(id),
-        ) else {
+        let Some(ending) = self.pending_completions.get_mut(id) else {
+            return;
+        };
+        let Some(transaction) = self.transactions.get(id) else {
             return;
         };
 

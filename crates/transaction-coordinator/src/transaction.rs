@@ -16,7 +16,7 @@ pub(crate) const EPOCH_PER_TRANSACTION: i16 = 2;
 pub struct ProducerIdAndEpoch {
     /// The producer's id.
     pub id: i64,
-    /// Its epoch.
+    /// The producer's epoch.
     pub epoch: i16,
 }
 
@@ -71,7 +71,7 @@ impl TransactionState {
         Self::ALL[self as usize].1
     }
 
-    /// Kafka's name.
+    /// Kafka's name of the state.
     pub(crate) fn name(self) -> &'static str {
         Self::ALL[self as usize].2
     }
@@ -150,7 +150,7 @@ impl TransactionMetadata {
         }
     }
 
-    /// A new instance of the producer has started.
+    /// The state after a new instance of the producer has started.
     pub(crate) fn begin_producer(
         &self,
         producer: ProducerIdAndEpoch,
@@ -234,9 +234,9 @@ impl TransactionMetadata {
         next
     }
 
-    /// Aborts the open transaction and fences its producer, which is gone or takes too long. `feature_level` is that of
-    /// `transaction.version` in the cluster. If each transaction has an epoch of its own, the producer may still abort
-    /// the transaction itself, as if its first attempt had not been answered, and then continue.
+    /// Aborts the open transaction and fences its producer, which is gone or takes too long. `feature_level` is the
+    /// level of `transaction.version` in the cluster. If each transaction has an epoch of its own, the producer may
+    /// still abort the transaction itself, as if its first attempt had not been answered, and then continue.
     pub(crate) fn fenced(&self, feature_level: i16, now_ms: i64) -> Self {
         if feature_level >= EPOCH_PER_TRANSACTION {
             return self.decided(false, EPOCH_PER_TRANSACTION, -1, now_ms);
@@ -279,7 +279,7 @@ impl TransactionMetadata {
         }
     }
 
-    /// All partitions have the marker.
+    /// The state once all partitions have the marker.
     pub(crate) fn completed(&self, now_ms: i64) -> Self {
         let state = if self.state == TransactionState::PrepareCommit {
             TransactionState::CompleteCommit

@@ -18,7 +18,9 @@ impl Brokers<'_, '_> {
         let mut has_moved = false;
         for partition in 0..self.weights.len() {
             while let Some(steps) = self.steps_to_lower_spread(partition) {
-                steps.into_iter().for_each(|step| self.shift(step));
+                for step in steps {
+                    self.shift(step);
+                }
                 has_moved = true;
             }
         }

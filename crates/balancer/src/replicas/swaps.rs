@@ -3,10 +3,10 @@
 use super::{Brokers, Budget, SAMPLE, Step, narrows, sample, tolerated};
 use crate::resource::{PerResource, Resource};
 
-/// With fewer replicas on a broker, the tolerance applies as if there were so many. See [`Brokers::granularity`].
+/// With fewer replicas on a broker, the tolerance applies as if there were this many. See [`Brokers::granularity`].
 const REPLICA_COUNT_MIN: f64 = 50.0;
 
-/// A swap that adds no copies matters if so many like it would close the gap, or if it shifts half of a mean replica.
+/// A swap that adds no copies matters if this many like it would close the gap, or if it shifts half of a mean replica.
 /// Otherwise, brokers that a very large partition keeps uneven would swap tiny replicas for thousands of passes.
 const FREE_SWAPS_PER_GAP: i128 = 20;
 
@@ -52,7 +52,7 @@ impl Comparison {
 /// What the heavier broker may take in a swap.
 #[derive(Default)]
 struct Return {
-    /// `None` if it takes nothing.
+    /// The partition that it takes, or `None` if it takes nothing.
     partition: Option<usize>,
     weights: PerResource<i64>,
     /// The copies that this adds to the plan.
@@ -61,7 +61,8 @@ struct Return {
 }
 
 impl Brokers<'_, '_> {
-    /// Lets the heaviest brokers swap replicas with the lightest, each once for each resource. Returns whether any has.
+    /// Lets the heaviest brokers swap replicas with the lightest, each once for each resource. Returns whether any has
+    /// swapped.
     pub(super) fn even_out_weights(&mut self, budget: Budget) -> bool {
         let mut has_swapped = false;
         for resource in Resource::ALL {
@@ -223,10 +224,12 @@ impl Brokers<'_, '_> {
         };
 
         let mut returns: Vec<Return> = returns.into_iter().map(as_return).collect();
-        returns.extend((giver.count > taker.count).then_some(Return {
-            keeps_topic_even: true,
-            ..Return::default()
-        }));
+        if giver.count > taker.count {
+            returns.push(Return {
+                keeps_topic_even: true,
+                ..Return::default()
+            });
+        }
 
         let fewest_back = returns.iter().map(|it| it.copies).min()?;
         let least_free = comparison

@@ -98,9 +98,9 @@ fn least_possible(before: &Cluster, after: &Cluster) -> (usize, u64) {
 
 /// The fewest replicas, and the fewest bytes, that a broker gives up to get from one load to another.
 ///
-/// The most favourable choice of so many that go, and of those that come for them, must explain its change in bytes, in
-/// traffic, and in their sum and their difference. It gives up the bytes that it loses and all that it takes, and at
-/// least its smallest replicas.
+/// The most favourable choice of that many replicas that go, and of those that come for them, must explain its change
+/// in bytes, in traffic, and in their sum and their difference. It gives up the bytes that it loses and all that it
+/// takes, and at least its smallest replicas.
 fn least_given(
     old: Load,
     new: Load,

@@ -201,7 +201,8 @@ proptest! {
             carry_out_all(&mut before);
         }
         before.brokers[4].state = BrokerState::Draining;
-        let (planned, mut cluster) = (plan(&before, Goal::Drain), before.clone());
+        let planned = plan(&before, Goal::Drain);
+        let mut cluster = before.clone();
         carry_out(&mut cluster, &planned.moves);
         prop_assert_eq!(planned.deferred, 0);
         for (index, (old, new)) in before.partitions.iter().zip(&cluster.partitions).enumerate() {
@@ -234,7 +235,8 @@ proptest! {
         let mut cluster = racked_cluster(seed);
         for (id, broker) in cluster.brokers.iter_mut().enumerate() {
             let room_bytes = Some(if id == 0 { 0 } else { 1 << 40 });
-            (broker.rack, broker.disks) = (None, vec![Disk { is_cordoned: false, room_bytes }]);
+            broker.rack = None;
+            broker.disks = vec![Disk { is_cordoned: false, room_bytes }];
         }
         cluster.partitions.retain(|it| it.replica_on(BrokerId(0)).is_none());
         prop_assert_eq!(plan(&cluster, BALANCE).full, BTreeSet::from([BrokerId(0)]));
@@ -245,7 +247,11 @@ proptest! {
     #[test]
     fn brokers_of_a_rack_differ_by_one_replica_of_each_topic_also_after_interruptions(seed: u64, has_racks: bool) {
         let mut cluster = racked_cluster(seed);
-        cluster.brokers.iter_mut().for_each(|it| it.rack = it.rack.take().filter(|_| has_racks));
+        if !has_racks {
+            for broker in &mut cluster.brokers {
+                broker.rack = None;
+            }
+        }
         for _ in 0..3 {
             let moves = plan(&cluster, BALANCE).moves;
             cluster.apply(&moves[..moves.len() / 3]);

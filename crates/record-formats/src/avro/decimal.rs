@@ -4,7 +4,7 @@
 const DIGITS_MAX: i64 = 308;
 
 /// The fewest bytes that hold a JSON number times ten to the power of `scale`, big-endian and in two's complement.
-/// The error is the problem.
+/// The error describes the problem.
 pub(super) fn unscaled(
     number: &str,
     precision: Option<i64>,

@@ -43,7 +43,7 @@ pub(crate) fn encode(schema: &Schema, json: &Json) -> Result<Vec<u8>, EncodeErro
     }
 }
 
-/// The error is the problem. The encoder's path then stays at its place.
+/// The result of encoding. An error describes the problem, and the encoder's path then stays at its place.
 type Encoded<T = ()> = Result<T, String>;
 
 enum Segment<'a> {

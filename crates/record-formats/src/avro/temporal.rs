@@ -5,7 +5,7 @@ use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime};
 const SECONDS_PER_DAY: i64 = 86_400;
 const NANOSECONDS_PER_SECOND: i64 = 1_000_000_000;
 
-/// A logical type of integers. Times count units of which so many make a second.
+/// A logical type of integers. The number in a variant is how many units make a second.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Temporal {
     Date,
@@ -36,7 +36,7 @@ impl Temporal {
         }
     }
 
-    /// `None` if the value is out of range.
+    /// The text of a value. `None` if the value is out of range.
     pub(super) fn text(self, value: i64) -> Option<String> {
         let time = |per_second: i64| {
             let nanoseconds = value.rem_euclid(per_second) * (NANOSECONDS_PER_SECOND / per_second);
@@ -53,10 +53,13 @@ impl Temporal {
             Self::Date => DateTime::from_timestamp(value.checked_mul(SECONDS_PER_DAY)?, 0)?
                 .date_naive()
                 .to_string(),
-            Self::Time(per_second) => time(per_second)
-                .filter(|_| (0..SECONDS_PER_DAY * per_second).contains(&value))?
-                .time()
-                .to_string(),
+            Self::Time(per_second) => {
+                let time = time(per_second)?;
+                if !(0..SECONDS_PER_DAY * per_second).contains(&value) {
+                    return None;
+                }
+                time.time().to_string()
+            }
             Self::Timestamp(per_second) => {
                 time(per_second).map(|it| format!("{}T{}Z", it.date(), it.time()))?
             }
@@ -66,7 +69,7 @@ impl Temporal {
         })
     }
 
-    /// `None` if the text is malformed, out of range, or more precise than the type.
+    /// The value of a text. `None` if the text is malformed, out of range, or more precise than the type.
     pub(super) fn value(self, text: &str) -> Option<i64> {
         match self {
             Self::Date => {

@@ -49,7 +49,7 @@ struct Field {
     versions: RangeInclusive<i16>,
     is_nullable: bool,
     tag: Option<u32>,
-    /// Those of a struct.
+    /// The fields of a struct.
     fields: Vec<Field>,
 }
 
@@ -98,14 +98,16 @@ fn schemas(table: &'static str) -> Vec<RecordSchema> {
 
         let (initial, rest) = path.rsplit('.').next().unwrap_or(path).split_at(1);
         // A record without fields has one row without a type.
-        fields.extend((kind != "-").then(|| Field {
-            name: initial.to_ascii_lowercase() + rest,
-            kind,
-            versions: range(field_versions),
-            is_nullable: nullable != "-",
-            tag: tag.split('@').next().and_then(|tag| tag.parse().ok()),
-            fields: Vec::new(),
-        }));
+        if kind != "-" {
+            fields.push(Field {
+                name: initial.to_ascii_lowercase() + rest,
+                kind,
+                versions: range(field_versions),
+                is_nullable: nullable != "-",
+                tag: tag.split('@').next().and_then(|tag| tag.parse().ok()),
+                fields: Vec::new(),
+            });
+        }
     }
 
     schemas

@@ -36,7 +36,7 @@ pub(crate) fn encode(
     Ok((indexes, Encoder { schema }.message(message, json, 0)?))
 }
 
-/// A message behind its indexes, as it follows the id in a payload.
+/// A message after its indexes, as it follows the id in a payload.
 pub(crate) fn with_indexes((indexes, message): (Vec<usize>, Vec<u8>)) -> Vec<u8> {
     let mut bytes = Vec::new();
 

@@ -149,7 +149,7 @@ fn a_refusal_names_the_field() {
 }
 
 #[test]
-fn a_nested_message_behind_a_map_is_found_whether_or_not_the_serializer_counts_its_entry() {
+fn a_nested_message_after_a_map_is_found_whether_or_not_the_serializer_counts_its_entry() {
     let nested =
         "message A { string a = 1; } message B { int32 b = 1; } message C { int32 c = 2; }";
     let entry = "message MEntry { option map_entry = true; int32 key = 1; int32 value = 2; } repeated MEntry m = 1;";

@@ -131,9 +131,8 @@ impl Writer<'_> {
                     return self.output.push(empty);
                 };
 
-                if let Some(field) = message
-                    .field(*number)
-                    .filter(|_| entries.iter().all(|it| it.0 == *number))
+                if let Some(field) = message.field(*number)
+                    && entries.iter().all(|it| it.0 == *number)
                 {
                     return self.field(field, &entries, depth);
                 }

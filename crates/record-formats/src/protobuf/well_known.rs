@@ -60,7 +60,9 @@ pub(super) fn field_mask(json: &Json) -> Option<Vec<u8>> {
     for path in json.as_str()?.split_terminator(',') {
         let mut snake_case = String::new();
         for character in path.chars() {
-            snake_case.extend(character.is_ascii_uppercase().then_some('_'));
+            if character.is_ascii_uppercase() {
+                snake_case.push('_');
+            }
             snake_case.push(character.to_ascii_lowercase());
         }
 

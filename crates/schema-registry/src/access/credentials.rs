@@ -13,17 +13,18 @@ pub(crate) enum Credentials {
 }
 
 impl Credentials {
-    /// `None` if the value of the header is malformed, or has another scheme than `Basic` and `Bearer`.
+    /// Reads the value of the header. `None` if it is malformed, or has another scheme than `Basic` and `Bearer`.
     pub(super) fn parse(header: &[u8]) -> Option<Self> {
         let (scheme, rest) = str::from_utf8(header).ok()?.trim().split_once(' ')?;
         if scheme.eq_ignore_ascii_case("Bearer") {
             return Some(Self::Token(rest.trim().to_owned()));
         }
 
-        let decoded = STANDARD
-            .decode(rest.trim())
-            .ok()
-            .filter(|_| scheme.eq_ignore_ascii_case("Basic"))?;
+        if !scheme.eq_ignore_ascii_case("Basic") {
+            return None;
+        }
+
+        let decoded = STANDARD.decode(rest.trim()).ok()?;
 
         // PLAIN separates its fields with NUL.
         let (user, password) = str::from_utf8(&decoded)
@@ -37,11 +38,11 @@ impl Credentials {
         })
     }
 
-    /// The name under which its failures are counted. It is short, whatever the caller has sent.
+    /// The name under which the failures of these credentials are counted. It is short, whatever the caller has sent.
     pub(super) fn guessed_name(&self) -> String {
         match self {
             Self::Password { user, .. } => STANDARD.encode(digest(user.as_bytes())),
-            // Many applications may have tokens, which nobody can guess.
+            // Many applications may have tokens, which cannot be guessed.
             Self::Token(token) => STANDARD.encode(digest(token.as_bytes())),
         }
     }

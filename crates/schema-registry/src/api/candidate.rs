@@ -46,9 +46,9 @@ pub(super) fn is_empty(value: &Value) -> bool {
     }
 }
 
-/// A schema that somebody wants to register, look up or test.
+/// A schema that a caller wants to register, look up or test.
 pub(super) struct Candidate {
-    /// With the canonical text, or the normalized one. The metadata is that of the request.
+    /// The content, with the canonical text, or the normalized one. The metadata is that of the request.
     pub(super) content: Content,
     pub(super) schema: Schema,
     /// The text as it was sent.
@@ -60,7 +60,7 @@ pub(super) struct Candidate {
 }
 
 impl Candidate {
-    /// Reads it with [`Strictness::Stored`], because it may match a version that another registry has accepted.
+    /// Reads the schema with [`Strictness::Stored`], because it may match a version that another registry has accepted.
     pub(super) fn of(
         state: &State,
         request: &ApiRequest,
@@ -91,10 +91,11 @@ impl Candidate {
 
         if content.text.trim().is_empty() {
             // New metadata may come without its schema.
-            let latest = state
-                .live_versions(subject)
-                .next_back()
-                .filter(|_| content.metadata.is_some());
+            let latest = if content.metadata.is_some() {
+                state.live_versions(subject).next_back()
+            } else {
+                None
+            };
             let empty = || {
                 Code::InvalidSchema
                     .because("Empty schema: the member \"schema\" must have its text.")
@@ -147,7 +148,7 @@ impl Candidate {
         })
     }
 
-    /// Refuses it unless it keeps all rules, and refers only to live versions.
+    /// Refuses the schema unless it keeps all rules, and refers only to live versions.
     pub(super) fn check_new(&self, state: &State, subject: &Subject) -> Result<(), ApiError> {
         for reference in &self.content.references {
             let target = Subject::within(subject.context(), &reference.subject);
@@ -220,8 +221,8 @@ impl Candidate {
             .ok()
     }
 
-    /// Serializers know neither the metadata of their schema nor, with Avro, its references. A client may
-    /// have got the references with their context.
+    /// Whether all but the text agrees with a stored schema. Serializers know neither the metadata of their schema nor,
+    /// with Avro, its references. A client may have got the references with their context.
     fn agrees_beside_text(&self, subject: &Subject, stored: &Content) -> bool {
         let own = &self.content;
         let has_metadata = |wanted: &Metadata| {
@@ -235,7 +236,7 @@ impl Candidate {
     }
 }
 
-/// `None` if the version does not parse.
+/// The digest of a version's lookup text. `None` if the version does not parse.
 fn lookup_digest(state: &State, entry: Entry<'_>, is_normalized: bool) -> Option<Digest> {
     let stored = &entry.version.schema;
     *stored.lookup_digests[usize::from(is_normalized)].get_or_init(|| {

@@ -15,7 +15,7 @@ use crate::subject::Subject;
 pub(super) enum Mode {
     ReadWrite,
     ReadOnly,
-    /// Also for the subjects that have a mode of their own.
+    /// Read-only, even for the subjects that have a mode of their own.
     ReadOnlyOverride,
     /// Schemas come with their ids, and are not checked.
     Import,

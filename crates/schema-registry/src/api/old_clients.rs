@@ -6,7 +6,8 @@ use serde_json::Value;
 
 use super::ApiRequest;
 
-/// The versions that use the newer members announce that. Clients in other languages do not in every request.
+/// Whether the caller is such a client. The versions that use the newer members announce that. Clients in other
+/// languages do not in every request.
 pub(crate) fn is_old_client(headers: &HeaderMap) -> bool {
     let agent = headers
         .get(USER_AGENT)

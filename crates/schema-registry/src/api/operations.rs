@@ -34,7 +34,7 @@ struct NextId {
     id: i32,
 }
 
-/// Passes over ids that a lost part of the topic may have given out, in all contexts.
+/// Skips ids that a lost part of the topic may have given out, in all contexts.
 pub(super) fn skip_ids(state: &State, request: &ApiRequest) -> Decided {
     let NextId { id } = request.body()?;
     let highest = state.highest_id(&request.context);

@@ -110,12 +110,9 @@ fn members_within(entry: Entry<'_>, implied: &str) -> Map<String, Value> {
         json!(entry.version.schema.guid.to_string()),
     );
 
-    members.extend(
-        entry
-            .version
-            .is_deleted
-            .then(|| ("deleted".to_owned(), json!(true))),
-    );
+    if entry.version.is_deleted {
+        members.insert("deleted".to_owned(), json!(true));
+    }
 
     members
 }
@@ -397,7 +394,7 @@ pub(super) fn find_id<'a>(
     };
 
     let found = match of_subject(subject.context()) {
-        // A deserializer names the subject of its topic, and leaves it to the registry to find the context of that.
+        // A deserializer names the subject of its topic, and leaves it to the registry to find that subject's context.
         None if subject.context() == DEFAULT_CONTEXT => {
             agreed(state, state.contexts().filter_map(of_subject))?
         }
@@ -466,7 +463,7 @@ fn guid_holders<'a>(state: &'a State, text: &str) -> Result<Vec<Entry<'a>>, ApiE
 }
 
 /// The version that a GUID in a path means. Equal references may lead to other schemas in each context, so the request
-/// must then tell them apart, by its context or by the parameter `subject`.
+/// must then distinguish them, by its context or by the parameter `subject`.
 pub(super) fn find_guid<'a>(
     state: &'a State,
     request: &ApiRequest,

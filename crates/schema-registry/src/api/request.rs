@@ -86,7 +86,7 @@ impl ApiRequest {
         value.to_ascii_lowercase().parse().map_err(invalid)
     }
 
-    /// `None` if the parameter is missing or negative.
+    /// The number in a parameter. `None` if it is missing or negative.
     fn count(&self, name: &str) -> Result<Option<usize>, ApiError> {
         let invalid =
             |_| Code::BadRequest.because(format!("The parameter {name} must be an integer."));
@@ -114,7 +114,7 @@ impl ApiRequest {
             .into())
     }
 
-    /// Unknown members are passed over, because newer clients send some with every request.
+    /// Parses the body. Unknown members are ignored, because newer clients send some with every request.
     pub(super) fn body<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
         let body = self
             .body

@@ -59,7 +59,7 @@ fn first_unsupported(settings: &Map<String, Value>) -> Option<&'static str> {
     UNSUPPORTED.into_iter().find(is_set)
 }
 
-/// Refuses to go on if another registry has stored a setting for the subject that we would pass over.
+/// Refuses to go on if another registry has stored a setting for the subject that we would ignore.
 pub(super) fn check_understood(state: &State, subject: &Subject) -> Result<(), ApiError> {
     for scope in subject.scopes() {
         if let Some(name) = state.config(&scope).and_then(first_unsupported) {
@@ -184,9 +184,10 @@ pub(super) fn delete(state: &State, scope: &Subject) -> Decided {
 
 /// The value of a record with these members of a scope.
 pub(super) fn value_of(scope: &Subject, mut members: Map<String, Value>) -> Value {
-    members.extend(
-        (!scope.as_str().is_empty()).then(|| ("subject".to_owned(), json!(scope.as_str()))),
-    );
+    if !scope.as_str().is_empty() {
+        members.insert("subject".to_owned(), json!(scope.as_str()));
+    }
+
     members.into()
 }
 

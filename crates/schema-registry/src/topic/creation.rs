@@ -106,7 +106,7 @@ impl Topic {
             .clamp(1, self.replication_factor))
     }
 
-    /// Returns whether this call has created it.
+    /// Creates a topic unless it exists. Returns whether this call has created it.
     pub(super) async fn create_unless_present(&self, topic: NewTopic) -> Result<bool, ClientError> {
         let denial = format!("It needs the right Create on the topic {}.", topic.name);
         let results = Admin::new(self.cluster.clone())

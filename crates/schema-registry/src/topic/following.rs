@@ -20,12 +20,12 @@ use crate::state::{Origin, State};
 
 /// How long a fetch waits for records, and how often the follower looks for a topic that does not exist.
 const IDLE_WAIT: Duration = Duration::from_secs(5);
-/// After a longer pause, the topic is read anew. Brokers keep tombstones for a day by default.
-const PAUSE_MS_MAX: i64 = 60_000;
+/// After a longer time without a fetch, the whole topic is read again. Brokers keep tombstones for a day by default.
+const FETCH_GAP_MS_MAX: i64 = 60_000;
 const FETCH_BYTES: usize = 1024 * 1024;
-/// A writer looks for its own transaction among so many.
+/// The number of latest commits among which a writer looks for its own transaction.
 const COMMITS_KEPT: usize = 10_000;
-/// The states before so many losses are served. Each failed attempt at a restore is a further loss.
+/// The number of losses whose former states are served. Each failed attempt at a restore is a further loss.
 const FORMER_STATES_KEPT: usize = 8;
 
 /// A place in the topic.
@@ -39,9 +39,9 @@ struct Cursor {
 }
 
 impl Cursor {
-    /// Whether compaction may have removed tombstones that lay behind it.
+    /// Whether compaction may have removed tombstones that lay after the cursor.
     fn is_stale(&self) -> bool {
-        LiveClock.now_ms() - self.read_at_ms > PAUSE_MS_MAX
+        LiveClock.now_ms() - self.read_at_ms > FETCH_GAP_MS_MAX
     }
 }
 
@@ -51,7 +51,7 @@ impl Topic {
         let mut cursor = None;
         let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
         loop {
-            let pause = match self.follow_until_error(&mut cursor, &mut backoff).await {
+            let delay = match self.follow_until_error(&mut cursor, &mut backoff).await {
                 Ok(()) => IDLE_WAIT,
                 Err(error) => {
                     self.report(&error, backoff.has_reached_max());
@@ -59,7 +59,7 @@ impl Topic {
                 }
             };
 
-            let _ = timeout(pause, self.demand.notified()).await;
+            let _ = timeout(delay, self.demand.notified()).await;
         }
     }
 
@@ -82,7 +82,7 @@ impl Topic {
         }
     }
 
-    /// Returns without an error only if the topic does not exist.
+    /// Follows the topic. Returns without an error only if the topic does not exist.
     async fn follow_until_error(
         &self,
         known: &mut Option<Cursor>,
@@ -160,7 +160,7 @@ impl Topic {
             let before = Troubles::of(&contents.state);
             batches
                 .iter()
-                .try_for_each(|batch| contents.take(batch, cursor))?;
+                .try_for_each(|batch| contents.apply_batch(batch, cursor))?;
             before.report_new(&contents.state);
         }
     }
@@ -202,7 +202,7 @@ impl Topic {
             let batches = fetch(reader, cursor.offset, IDLE_WAIT).await?;
             batches
                 .iter()
-                .try_for_each(|batch| contents.take(batch, &mut cursor))?;
+                .try_for_each(|batch| contents.apply_batch(batch, &mut cursor))?;
         }
 
         let has_lost_start = contents.state.log_start_offset() > self.state().log_start_offset();
@@ -263,18 +263,19 @@ impl Troubles {
         }
     }
 
-    /// Logs those of a later state that are new.
+    /// Logs the troubles of a later state that are new.
     fn report_new(&self, state: &State) {
-        if let Some(offset) = state.foreign_offset().filter(|_| !self.is_foreign) {
+        if !self.is_foreign
+            && let Some(offset) = state.foreign_offset()
+        {
             tracing::warn!(
                 offset,
                 "the schema registry is read-only until POST /dohle/take-over: another one has written"
             );
         }
 
-        if let Some(first_offset) = state
-            .first_skipped_offset()
-            .filter(|_| !self.has_skipped_records)
+        if !self.has_skipped_records
+            && let Some(first_offset) = state.first_skipped_offset()
         {
             let count = state.skipped_records();
             tracing::warn!(
@@ -338,17 +339,24 @@ impl Contents {
         self.former
     }
 
-    /// Applies the records of a batch from the cursor on, and moves it behind them.
-    fn take(&mut self, batch: &FetchedBatch, cursor: &mut Cursor) -> Result<(), ClientError> {
+    /// Applies the records of a batch from the cursor on, and moves the cursor past them.
+    fn apply_batch(
+        &mut self,
+        batch: &FetchedBatch,
+        cursor: &mut Cursor,
+    ) -> Result<(), ClientError> {
         let header = batch.header;
-        // A schema that is passed over could lose its id to another one.
-        let intact = records(&batch.bytes)
-            .ok()
-            .filter(|_| crc_is_right(&batch.bytes))
-            .ok_or_else(|| {
+        // A schema that is skipped could lose its id to another one.
+        let intact = match records(&batch.bytes) {
+            Ok(intact) if crc_is_right(&batch.bytes) => intact,
+            _ => {
                 let text = format!("The batch at offset {} is damaged.", header.base_offset);
-                ClientError::refused(ErrorCode::InvalidRecord.code(), Some(&text))
-            })?;
+                return Err(ClientError::refused(
+                    ErrorCode::InvalidRecord.code(),
+                    Some(&text),
+                ));
+            }
+        };
 
         for record in intact
             .into_iter()

@@ -39,7 +39,7 @@ impl Topic {
         Ok(true)
     }
 
-    /// The same for reading, which needs no right on the guard topic. Each change looks again.
+    /// Like [`Self::has_guard`], but for reading, which needs no right on the guard topic. Each change looks again.
     pub(super) async fn has_visible_guard(&self) -> Result<bool, ClientError> {
         match self.has_guard(&self.cluster.without_retries()).await {
             Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => Ok(false),
@@ -50,7 +50,7 @@ impl Topic {
     pub(super) async fn create_guard(&self) -> Result<(), ClientError> {
         let name = guard_name(&self.name);
 
-        // Nobody reads it, but a partition without a leader would raise alarms.
+        // The topic is never read, but a partition without a leader would raise alarms.
         let replicas = self.replica_count().await?;
         self.create_unless_present(NewTopic {
             name,

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use super::Topic;
 
-/// The pause between two comparisons, and the time that a broker has to answer.
+/// The time between two comparisons, and the time that a broker has to answer.
 const INTERVAL: Duration = Duration::from_secs(2);
 
 impl Topic {
@@ -66,7 +66,7 @@ impl Topic {
 }
 
 /// Whether `other` has seen a broker leave, or a later leader. A broker that is cut off still lists itself, while the
-/// others stop listing it, and so nobody turns to it.
+/// others stop listing it, and so the registry never turns to it.
 fn is_later(other: &MetadataResponse, usual: &MetadataResponse) -> bool {
     let has_left = |id| other.brokers.iter().all(|broker| broker.node_id != id);
     usual.brokers.iter().any(|broker| has_left(broker.node_id))

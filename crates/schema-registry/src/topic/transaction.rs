@@ -144,7 +144,7 @@ impl<'a> Transaction<'a> {
         Ok(transaction)
     }
 
-    /// Whether the state has its records. Once a later transaction has begun, that is final.
+    /// Whether the state has the records of this transaction. Once a later transaction has begun, that is final.
     pub(crate) fn is_committed(&self) -> bool {
         self.topic
             .contents

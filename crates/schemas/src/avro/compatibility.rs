@@ -53,7 +53,7 @@ impl Verdict {
 type Outcome = Result<Verdict, TooComplex>;
 /// The indexes of a reader's and a writer's definition.
 type Pair = (usize, usize);
-/// The branches of a union by their simple names and their aliases. Those without a name are under `None`.
+/// The branches of a union by their simple names and their aliases. Branches without a name are under `None`.
 type Branches<'a> = HashMap<Option<&'a str>, Vec<usize>>;
 
 struct Comparison<'a> {
@@ -63,7 +63,7 @@ struct Comparison<'a> {
     verdicts: HashMap<Pair, Verdict>,
     /// The incompatible pairs, in the order in which they were found.
     failed: Vec<Pair>,
-    /// For each of the reader's unions. Without it, two long unions would take quadratic time.
+    /// The branches of each of the reader's unions. Without this index, two long unions would take quadratic time.
     branches: HashMap<usize, Branches<'a>>,
     path: Vec<&'a str>,
     found: Vec<Incompatibility>,
@@ -144,7 +144,7 @@ impl<'a> Comparison<'a> {
         let failed_count = self.failed.len();
         for candidate in self.candidates(pair.0, branches, writer)? {
             if self.compare(candidate, pair.1, depth)? == Verdict::Compatible {
-                // The faults of other branches do not matter here. Where they do, they have to be reported anew.
+                // The faults of other branches do not matter here. Where they do, they have to be reported again.
                 self.found.truncate(found_count);
 
                 for failed in self.failed.drain(failed_count..) {
@@ -229,7 +229,7 @@ impl<'a> Comparison<'a> {
                 || format!("The reader's field {} has no default, and the writer lacks it.", field.name),
                 "Give the reader's field a default, or an alias with the name that it has for the writer.",
             ),
-            // Java has no kind for this. It throws an exception, which Confluent takes for an incompatibility.
+            // Java has no kind for this. It throws an exception, which Confluent treats as an incompatibility.
             [first, second, ..] => self.report(
                 "AMBIGUOUS_FIELD_ALIAS",
                 || format!("The reader's field matches two of the writer's, {} and {}.", first.name, second.name),

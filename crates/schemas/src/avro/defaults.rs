@@ -31,7 +31,7 @@ pub enum DefaultValue {
 }
 
 impl DefaultValue {
-    /// Its JSON, with the numbers spelled as their types demand.
+    /// The JSON of the default, with the numbers spelled as their types demand.
     pub(super) fn to_json(&self) -> Json {
         match self {
             Self::Null => Json::Null,
@@ -52,7 +52,7 @@ impl DefaultValue {
     }
 }
 
-/// `None` if the JSON does not fit the type.
+/// A default, or `None` if the JSON does not fit the type.
 type Fit = Result<Option<DefaultValue>, TooComplex>;
 
 /// Matches defaults with their types. Unions make it try several types for one value, so its effort has a limit.
@@ -95,7 +95,7 @@ impl Matcher<'_> {
         }
     }
 
-    /// A long text is read anew for each branch of a union, so it counts as several steps.
+    /// A long text is read again for each branch of a union, so it counts as several steps.
     fn count_text(&mut self, text: &str) -> Result<(), TooComplex> {
         (0..text.len() / 64).try_for_each(|_| self.effort.step(0))
     }

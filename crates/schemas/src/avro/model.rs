@@ -13,10 +13,10 @@ pub(super) type Properties = Vec<(String, Json)>;
 pub struct Declaration {
     /// The full name of a named type, the canonical spelling of a reference, and otherwise the name of the kind.
     pub name: String,
-    /// What its values are.
+    /// What the values of the type are.
     pub kind: Type,
     pub(super) doc: Option<String>,
-    /// Full names.
+    /// The aliases, as full names.
     pub(super) aliases: Vec<String>,
     pub(super) properties: Properties,
 }
@@ -69,7 +69,7 @@ pub enum Type {
     Record(Record),
     /// One of some symbols.
     Enum(Enum),
-    /// So many bytes.
+    /// A fixed number of bytes.
     Fixed(u32),
     /// Items of this type.
     Array(usize),
@@ -100,7 +100,7 @@ impl Type {
 /// The fields of a record.
 #[derive(Debug, Default)]
 pub struct Record {
-    /// In their written order.
+    /// The fields, in their written order.
     pub fields: Vec<Field>,
     positions: HashMap<String, usize>,
     /// The number of fields without a default.
@@ -131,15 +131,15 @@ impl Record {
 /// A field of a record.
 #[derive(Debug)]
 pub struct Field {
-    /// Its name.
+    /// The name of the field.
     pub name: String,
-    /// The index of its type.
+    /// The index of the field's type.
     pub type_index: usize,
-    /// Its default, unless a stored schema has one that does not fit the type.
+    /// The field's default, unless a stored schema has one that does not fit the type.
     pub default: Option<DefaultValue>,
     pub(super) written_default: Option<Json>,
     pub(super) doc: Option<String>,
-    /// `None` stands for `ascending`.
+    /// The sort order. `None` stands for `ascending`.
     pub(super) order: Option<&'static str>,
     pub(super) aliases: Vec<String>,
     pub(super) properties: Properties,
@@ -148,10 +148,10 @@ pub struct Field {
 /// The symbols of an enum.
 #[derive(Debug, Default)]
 pub struct Enum {
-    /// In their written order.
+    /// The symbols, in their written order.
     pub symbols: Vec<String>,
     positions: HashMap<String, usize>,
-    /// What a reader takes for a symbol that it does not know.
+    /// What a reader uses in place of a symbol that it does not know.
     pub(super) default: Option<String>,
 }
 

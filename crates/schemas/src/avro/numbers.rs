@@ -58,5 +58,9 @@ pub(super) fn in_string(text: &str) -> Option<f64> {
 
     let digits = text.strip_suffix(['f', 'F', 'd', 'D']).unwrap_or(text);
     let is_numeral = unsigned.starts_with(|it: char| it.is_ascii_digit() || it == '.');
-    digits.parse().ok().filter(|_| is_numeral)
+    if is_numeral {
+        digits.parse().ok()
+    } else {
+        None
+    }
 }

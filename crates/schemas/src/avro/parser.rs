@@ -11,7 +11,7 @@ use crate::json::Json;
 use crate::limits::{DECLARATIONS_MAX, STEPS_MAX};
 use crate::{Effort, Reference, SchemaError, Strictness};
 
-/// Java drops these from any type that has no use for them.
+/// The attributes that Java drops from any type that has no use for them.
 const TYPE_ATTRIBUTES: [&str; 10] = [
     "type",
     "name",
@@ -71,7 +71,7 @@ struct Parser {
     early_uses: Vec<(usize, String)>,
     /// The types, fields, symbols and aliases so far.
     count: usize,
-    /// For all defaults together.
+    /// The effort that is left for all defaults together.
     effort: Effort,
 }
 
@@ -176,7 +176,7 @@ impl Parser {
         self.add(&spelling, Type::Reference(target))
     }
 
-    /// As in Java, a name that the enclosing namespace lacks may be in the null namespace.
+    /// Looks up a name. As in Java, a name that the enclosing namespace lacks may be in the null namespace.
     fn find(&self, name: &str, namespace: &str) -> Result<Option<usize>, SchemaError> {
         let full_name = names::full(name, namespace)?;
         Ok(self
@@ -417,10 +417,11 @@ impl Parser {
             self.declarations[type_index].kind,
             Type::Float | Type::Double
         );
-        let number = json
-            .as_str()
-            .filter(|_| is_floating)
-            .and_then(numbers::in_string);
+        let number = if is_floating {
+            json.as_str().and_then(numbers::in_string)
+        } else {
+            None
+        };
         number.map_or_else(|| numbers::respelled(json), numbers::double)
     }
 
@@ -478,7 +479,7 @@ impl Parser {
     }
 }
 
-/// As in Java, an attribute that should be a string counts as absent if it is none.
+/// The text of an attribute. As in Java, one that is not a string counts as absent.
 fn text<'a>(json: &'a Json, attribute: &str) -> Option<&'a str> {
     json.get(attribute)?.as_str()
 }

@@ -47,7 +47,7 @@ struct Printer<'a> {
     form: Form,
     /// The named types that a lookup text has mentioned.
     mentioned: HashSet<usize>,
-    /// Those of them that it has yet to define.
+    /// The mentioned types that it has yet to define.
     pending: VecDeque<usize>,
 }
 
@@ -178,7 +178,11 @@ impl<'a> Printer<'a> {
     /// The normalised text drops an empty doc of a type, but not that of a field.
     fn type_doc(&self, doc: Option<&str>) -> Option<(String, Json)> {
         let is_dropped = self.form == Form::Normalized && doc == Some("");
-        doc.filter(|_| !is_dropped).map(|it| member("doc", it))
+        if is_dropped {
+            return None;
+        }
+
+        doc.map(|it| member("doc", it))
     }
 
     fn default(&self, field: &Field) -> Option<Json> {

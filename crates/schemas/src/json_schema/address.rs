@@ -34,7 +34,7 @@ fn scheme(address: &str) -> &str {
     end.map_or("", |colon| &address[..=colon])
 }
 
-/// Splits an address behind its scheme and authority.
+/// Splits an address after its scheme and authority.
 fn split_origin(address: &str) -> (&str, &str) {
     let scheme_end = scheme(address).len();
     let authority = address[scheme_end..].strip_prefix("//");

@@ -24,7 +24,7 @@ struct Matching<'b> {
 /// Whether the search for a partner has found one.
 enum Outcome<'a> {
     Matched,
-    /// With the fault of the most similar candidate.
+    /// The search has found none. The finding is the fault of the most similar candidate.
     Unmatched(Option<Finding<'a>>),
 }
 

@@ -66,7 +66,7 @@ pub(super) struct Comparison<'a> {
     /// Each place is a step from an earlier one.
     places: Vec<(Place, Token<'a>)>,
     assumed: HashSet<Pair>,
-    /// The same pairs, in the order in which they were assumed.
+    /// The assumed pairs, in the order in which they were assumed.
     assumptions: Vec<Pair>,
     refuted: HashMap<Pair, Finding<'a>>,
     run: Run<'a>,

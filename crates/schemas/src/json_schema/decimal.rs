@@ -9,7 +9,7 @@ use crate::json::{Json, Quoted};
 const DIVISOR_DIGITS_MAX: usize = 37;
 /// A divisor of 128 bits has fewer factors 2 or 5 than this, so further zeros do not change whether it divides.
 const ZEROS_MAX: i64 = 128;
-/// Larger exponents are taken for this one, so that sums with them do not overflow.
+/// Larger exponents are replaced by this one, so that sums with them do not overflow.
 const EXPONENT_MAX: i64 = i64::MAX / 4;
 /// A number with more zeros than this is displayed with an exponent.
 const DISPLAYED_ZEROS_MAX: i64 = 20;
@@ -18,7 +18,7 @@ const DISPLAYED_ZEROS_MAX: i64 = 20;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Decimal {
     is_negative: bool,
-    /// Without zeros at either end, and so empty for zero.
+    /// The digits, without zeros at either end, and so empty for zero.
     digits: String,
     exponent: i64,
 }
@@ -65,7 +65,7 @@ impl Decimal {
         self.exponent >= 0
     }
 
-    /// How it compares with zero.
+    /// How the number compares with zero.
     pub(super) fn sign(&self) -> Ordering {
         match (self.digits.is_empty(), self.is_negative) {
             (true, _) => Ordering::Equal,
@@ -74,7 +74,7 @@ impl Decimal {
         }
     }
 
-    /// Whether `divisor` divides it, or `None` if the divisor is zero or has too many digits.
+    /// Whether `divisor` divides the number, or `None` if the divisor is zero or has too many digits.
     pub(super) fn is_multiple_of(&self, divisor: &Self) -> Option<bool> {
         if self.digits.is_empty() || self == divisor {
             return Some(true);
@@ -96,7 +96,7 @@ impl Decimal {
         Some(digits.fold(0, |rest, digit| (rest * 10 + u128::from(digit)) % modulus) == 0)
     }
 
-    /// The number of digits before the point. Zeros behind the point make it negative.
+    /// The number of digits before the point. Zeros after the point make it negative.
     fn magnitude(&self) -> i64 {
         self.digits.len() as i64 + self.exponent
     }

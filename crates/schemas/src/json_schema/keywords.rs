@@ -372,9 +372,12 @@ fn limit(bound: Bound, keyword: Keyword<'_>) -> Result<Option<Decimal>, Refusal>
         scope.draft == Draft::V4
     };
 
-    if let Some(inclusive) = inclusive.filter(|_| is_flag) {
+    if is_flag && let Some(inclusive) = inclusive {
         let is_set = flag(value)?;
-        return Ok(parent.get(inclusive).and_then(number).filter(|_| is_set));
+        if !is_set {
+            return Ok(None);
+        }
+        return Ok(parent.get(inclusive).and_then(number));
     }
     if bound.measure == Measure::Number {
         return number(value).map(Some).ok_or(Refusal::Expected("a number"));

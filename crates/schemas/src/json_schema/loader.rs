@@ -188,9 +188,11 @@ impl<'a> Loader<'a> {
         let mut scope = outer;
         let is_root = std::ptr::eq(self.resources[outer.resource].root, value);
         let is_only_link = outer.draft <= Draft::V7 && value.get("$ref").is_some();
-        let (id, fragment) = identifier(value, outer.draft)
-            .filter(|_| !is_only_link)
-            .unwrap_or_default();
+        let (id, fragment) = if is_only_link {
+            ("", "")
+        } else {
+            identifier(value, outer.draft).unwrap_or_default()
+        };
 
         // Generators write ids such as `#/properties/name`, or repeat the address of the document before them.
         let address = address::resolve(&self.resources[outer.resource].address, id);

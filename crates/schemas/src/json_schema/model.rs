@@ -41,9 +41,9 @@ impl Model {
 /// A `$ref`, `$recursiveRef` or `$dynamicRef`.
 #[derive(Debug)]
 pub(super) struct Link {
-    /// As it was written.
+    /// The address, as it was written.
     pub(super) address: String,
-    /// Only a stored schema can lack it.
+    /// The target, which only a stored schema can lack.
     pub(super) target: Option<NodeId>,
     /// Whether another target can take its place, depending on the way by which a validation arrives.
     pub(super) is_dynamic: bool,
@@ -61,7 +61,7 @@ pub(super) struct Node {
     /// A keyword of a stored schema whose value means nothing.
     pub(super) malformed: Option<String>,
     pub(super) links: Vec<LinkId>,
-    /// Empty without `type`.
+    /// The allowed types. The list is empty without `type`.
     pub(super) types: Vec<Type>,
     /// The [keys](super::decimal::value_key) of the values in `enum`.
     pub(super) enumeration: Option<BTreeSet<String>>,
@@ -116,12 +116,12 @@ impl Node {
 pub(super) struct ArrayRules {
     /// `prefixItems`, or a list in `items`.
     pub(super) prefix_items: Vec<NodeId>,
-    /// For the items behind those: `additionalItems`, or a schema in `items`.
+    /// The subschema for the items after the prefix: `additionalItems`, or a schema in `items`.
     pub(super) additional_items: Option<NodeId>,
     pub(super) unevaluated_items: Option<NodeId>,
     pub(super) unique_items: bool,
     pub(super) contains: Option<NodeId>,
-    /// Since 2020-12, `unevaluatedItems` passes over the items that match `contains`.
+    /// Since 2020-12, `unevaluatedItems` skips the items that match `contains`.
     pub(super) contains_evaluates: bool,
 }
 

@@ -12,7 +12,7 @@ use crate::{Effort, TooComplex};
 /// Comparing or hashing this many bytes takes about as long as a step.
 const BYTES_PER_STEP: usize = 128;
 
-/// What the patterns up to a size cost. The engine does not tell the size, but refuses a pattern above a limit.
+/// What the patterns up to a size cost. The engine does not report the size, but refuses a pattern above a limit.
 struct SizeClass {
     compiled_bytes_max: usize,
     steps_to_compile: usize,

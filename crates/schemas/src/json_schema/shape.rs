@@ -69,7 +69,7 @@ pub(super) enum Shape<'a> {
 }
 
 impl Shape<'_> {
-    /// What it allows, for a message.
+    /// What the shape allows, for a message.
     pub(super) fn name(&self) -> &'static str {
         match self {
             Self::Anything => "any value",

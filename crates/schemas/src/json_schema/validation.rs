@@ -10,12 +10,12 @@ use crate::json::{Json, Quoted};
 use crate::limits::{DEPTH_MAX, STEPS_MAX};
 use crate::{Effort, TooComplex};
 
-/// The positions of the items or members that a subschema has evaluated, which `unevaluated*` passes over.
+/// The positions of the items or members that a subschema has evaluated, which `unevaluated*` skips.
 type Evaluated = BTreeSet<usize>;
 
 /// A rule that a part of the value breaks.
 struct Violation<'v> {
-    /// From the part outwards.
+    /// The path, from the part outwards.
     path: Vec<Token<'v>>,
     rule: String,
 }
@@ -190,7 +190,7 @@ impl<'a> Validation<'a> {
     ) -> Result<(), Failure<'v>> {
         for id in &node.links {
             let link = self.model.link(*id);
-            let Some(target) = link.target.filter(|_| !link.is_dynamic) else {
+            let (Some(target), false) = (link.target, link.is_dynamic) else {
                 let problem = if link.is_dynamic {
                     "is dynamic, and has several targets"
                 } else {
@@ -365,16 +365,13 @@ impl<'a> Validation<'a> {
                 return invalid(format!("breaks uniqueItems with the item {index}"));
             }
 
-            let unevaluated = rules
-                .unevaluated_items
-                .filter(|_| !evaluated.contains(&index));
-            if let Some(id) = rules
-                .prefix_items
-                .get(index)
-                .copied()
-                .or(rules.additional_items)
-                .or(unevaluated)
-            {
+            let unevaluated = if rules.unevaluated_items.is_some() && !evaluated.contains(&index) {
+                rules.unevaluated_items
+            } else {
+                None
+            };
+            let in_prefix = rules.prefix_items.get(index).copied();
+            if let Some(id) = in_prefix.or(rules.additional_items).or(unevaluated) {
                 self.check_part(id, Token::Index(index), item)?;
                 evaluated.insert(index);
             }
@@ -398,7 +395,9 @@ impl<'a> Validation<'a> {
         for (index, item) in items.iter().enumerate() {
             if self.attempt(wanted, item)?.is_ok() {
                 matches += 1;
-                evaluated.extend(rules.contains_evaluates.then_some(index));
+                if rules.contains_evaluates {
+                    evaluated.insert(index);
+                }
             }
         }
 
@@ -459,11 +458,11 @@ impl<'a> Validation<'a> {
         }
 
         if applying.is_empty() {
-            applying.extend(
-                rules
-                    .additional_properties
-                    .or(rules.unevaluated_properties.filter(|_| !is_evaluated)),
-            );
+            if let Some(id) = rules.additional_properties {
+                applying.push(id);
+            } else if !is_evaluated && let Some(id) = rules.unevaluated_properties {
+                applying.push(id);
+            }
         }
 
         Ok(applying)

@@ -42,7 +42,7 @@ const FILES_OF_OPTIONS: [(&str, &str); 5] = [
     ),
 ];
 
-/// Each is in proto3, and its directory is its package.
+/// The files that declare types. Each is in proto3, and its directory is its package.
 const FILES_OF_TYPES: [(&str, &str); 29] = [
     ("confluent/type/decimal", "message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }"),
     ("confluent/type/variant", "message Variant { bytes metadata = 1; bytes value = 2; }"),

@@ -46,7 +46,7 @@ fn local_name<'a>(schema: &Schema, message: &'a Message) -> &'a str {
     message.full_name[schema.files[message.file].package.len()..].trim_start_matches('.')
 }
 
-/// The same for all scalar types that can replace each other.
+/// One type that stands for all scalar types that can replace each other.
 fn scalar_group(kind: Type) -> Type {
     match kind {
         Type::Int64 | Type::Uint32 | Type::Uint64 | Type::Bool | Type::Enum(_) => Type::Int32,

@@ -9,7 +9,7 @@ use super::wire::Value;
 /// An option with its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Setting {
-    /// The parts of its name. That of an extension has its parentheses.
+    /// The parts of the option's name. The name of an extension has its parentheses.
     pub(super) path: Vec<String>,
     pub(super) value: Constant,
 }
@@ -19,7 +19,7 @@ pub(super) enum Constant {
     /// A number or an identifier as it is written, with its sign.
     Word(String),
     String(Vec<u8>),
-    /// The name of an extension has its brackets.
+    /// The members of a message. The name of an extension has its brackets.
     Message(Vec<(String, Constant)>),
     List(Vec<Constant>),
 }
@@ -33,7 +33,7 @@ impl Constant {
         }
     }
 
-    /// Encodes it as a value of a scalar type or an enum. `None` if it is no such value.
+    /// Encodes the constant as a value of a scalar type or an enum. `None` if it is no such value.
     pub(super) fn encode(&self, schema: &Schema, kind: Type) -> Option<Value<'_>> {
         let word = match (self, kind) {
             (Self::String(bytes), Type::Bytes | Type::String) => return Some(Value::Bytes(bytes)),
@@ -79,10 +79,11 @@ impl Constant {
     /// The one spelling of a default value.
     pub(super) fn normalized(&self, schema: &Schema, kind: Type) -> Self {
         // An alias in an enum is kept, because a descriptor keeps it.
-        let encoded = self
-            .encode(schema, kind)
-            .filter(|_| !matches!(kind, Type::Enum(_)));
-        encoded
+        if matches!(kind, Type::Enum(_)) {
+            return self.clone();
+        }
+
+        self.encode(schema, kind)
             .and_then(|value| Self::decode(schema, kind, value))
             .unwrap_or_else(|| self.clone())
     }
@@ -98,9 +99,11 @@ pub(super) fn integer(word: &str) -> Option<i128> {
         [b'0', _, ..] => (8, digits),
         _ => (10, digits),
     };
-    let magnitude = u64::from_str_radix(digits, radix)
-        .ok()
-        .filter(|_| !digits.starts_with('+'))?;
+    if digits.starts_with('+') {
+        return None;
+    }
+
+    let magnitude = u64::from_str_radix(digits, radix).ok()?;
     Some(sign * i128::from(magnitude))
 }
 
@@ -193,10 +196,11 @@ fn digits(rest: &mut &str, radix: u32, count_min: usize, count_max: usize) -> Op
         .take(count_max)
         .take_while(|it| it.is_digit(radix))
         .count();
-    let (digits, behind) = rest.split_at(count);
-    *rest = behind;
+    let (digits, after) = rest.split_at(count);
+    *rest = after;
+    if count < count_min {
+        return None;
+    }
 
-    u32::from_str_radix(digits, radix)
-        .ok()
-        .filter(|_| count >= count_min)
+    u32::from_str_radix(digits, radix).ok()
 }

@@ -122,7 +122,7 @@ impl<'a> Descriptor<'a> {
         }
     }
 
-    /// The ranges of a message end behind their last number, so `excess` is 1 for them, and 0 for an enum.
+    /// The ranges of a message end after their last number, so `excess` is 1 for them, and 0 for an enum.
     fn range(&self, excess: i64) -> Result<RangeInclusive<i64>, SchemaError> {
         let start = i64::from(self.integer(1)?.unwrap_or(0));
         let end = i64::from(self.integer(2)?.unwrap_or(0));
@@ -281,7 +281,7 @@ impl Reader<'_> {
         self.schema.add_message(message)
     }
 
-    /// Keeps the oneofs that have members. Those of `optional` fields have lost theirs.
+    /// Keeps the oneofs that have members. The oneofs of `optional` fields have lost theirs.
     fn oneofs(
         &mut self,
         descriptor: &Descriptor<'_>,
@@ -333,7 +333,12 @@ impl Reader<'_> {
         };
 
         let is_proto3_optional = descriptor.integer(17)? == Some(1);
-        let oneof = descriptor.integer(9)?.filter(|_| !is_proto3_optional);
+        let declared_oneof = descriptor.integer(9)?;
+        let oneof = if is_proto3_optional {
+            None
+        } else {
+            declared_oneof
+        };
         let has_label = is_proto3_optional || (self.syntax == Syntax::Proto2 && oneof.is_none());
         let label = match descriptor.integer(4)? {
             None | Some(1) => has_label.then_some(Label::Optional),

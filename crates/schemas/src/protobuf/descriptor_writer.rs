@@ -37,7 +37,7 @@ impl Descriptor {
         descriptor
     }
 
-    /// The ranges of a message end behind their last number, so `excess` is 1 for them, and 0 for an enum.
+    /// The ranges of a message end after their last number, so `excess` is 1 for them, and 0 for an enum.
     fn range(range: &RangeInclusive<i64>, excess: i64) -> Self {
         let mut descriptor = Self::default();
         descriptor.integer(1, range.start().cast_unsigned());
@@ -218,7 +218,7 @@ impl Writer<'_> {
             if let Some(index) = field.oneof {
                 declared.integer(9, index as u64);
             } else if self.is_proto3_optional(field) {
-                // Such a field is the only member of a hidden oneof. Those follow the written ones.
+                // Such a field is the only member of a hidden oneof. Hidden oneofs follow the written ones.
                 let name = hidden_oneof_name(field, &mut names);
                 descriptor.bytes(8, Descriptor::named(&name).0);
                 declared.integer(9, oneof_count as u64);

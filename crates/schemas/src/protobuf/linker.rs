@@ -69,13 +69,11 @@ impl Linker {
     fn add_file(&mut self, text: &str) -> Result<(), SchemaError> {
         let text = text.trim_start_matches('\u{feff}');
         // No text is valid Base64, because each statement has a brace or a semicolon. Only a comment could be.
-        let descriptor = STANDARD
-            .decode(text.trim())
-            .ok()
-            .filter(|_| !text.starts_with("//"));
-        let file = match descriptor {
-            Some(bytes) => descriptor_reader::parse(&mut self.schema, &bytes)?,
-            None => source::parse(&mut self.schema, text)?,
+        let file = match STANDARD.decode(text.trim()) {
+            Ok(bytes) if !text.starts_with("//") => {
+                descriptor_reader::parse(&mut self.schema, &bytes)?
+            }
+            _ => source::parse(&mut self.schema, text)?,
         };
         self.schema.files.push(file);
 
@@ -92,10 +90,12 @@ impl Linker {
 
     /// Adds a built-in file with its imports, unless a reference has taken its place.
     fn add_built_in(&mut self, path: &str) -> Result<(), SchemaError> {
-        let Some(text) = built_in::text(path).filter(|_| !self.files_by_path.contains_key(path))
-        else {
+        let Some(text) = built_in::text(path) else {
             return Ok(());
         };
+        if self.files_by_path.contains_key(path) {
+            return Ok(());
+        }
 
         let id = self.schema.files.len();
 
@@ -157,7 +157,10 @@ impl Linker {
             for (kind, path) in self.schema.files[importer].imports.clone() {
                 let passes_on = kind == ImportKind::Public
                     || (importer == OWN_FILE && kind != ImportKind::Option);
-                let Some(id) = self.files_by_path.get(&path).filter(|_| passes_on) else {
+                if !passes_on {
+                    continue;
+                }
+                let Some(id) = self.files_by_path.get(&path) else {
                     continue;
                 };
 

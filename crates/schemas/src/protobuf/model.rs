@@ -23,19 +23,19 @@ pub struct Schema {
     pub(super) enums: Vec<Enum>,
     pub(super) extensions: Vec<Extension>,
     pub(super) option_lists: Vec<OptionList>,
-    /// By full names. The first declaration of a name counts.
+    /// The messages and enums, by their full names. The first declaration of a name counts.
     pub(super) types: HashMap<String, Type>,
     pub(super) extensions_by_name: HashMap<String, usize>,
-    /// By the id of the extended message, and the number.
+    /// The extensions, by the id of the extended message, and the number.
     pub(super) extensions_by_number: HashMap<(usize, u64), usize>,
     pub(super) declaration_count: usize,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct File {
-    /// The path by which it is imported. The schema's own file only has one if it came as a descriptor.
+    /// The path by which the file is imported. The schema's own file only has one if it came as a descriptor.
     pub(super) name: String,
-    /// `None` if the text has no such statement, which means proto2.
+    /// The syntax. `None` if the text has no such statement, which means proto2.
     pub(super) syntax: Option<Syntax>,
     pub(super) package: String,
     pub(super) imports: Vec<(ImportKind, String)>,
@@ -80,7 +80,7 @@ pub(super) enum ImportKind {
 /// The ids of the declarations directly within a file or a message.
 #[derive(Debug, Default)]
 pub(super) struct Scope {
-    /// In the order of a descriptor, with groups and the entries of maps.
+    /// The messages, in the order of a descriptor, with groups and the entries of maps.
     pub(super) messages: Vec<usize>,
     pub(super) enums: Vec<usize>,
     pub(super) extensions: Vec<usize>,
@@ -100,23 +100,23 @@ pub(super) enum Visibility {
 pub struct Message {
     /// The name with the package and the outer messages.
     pub full_name: String,
-    /// In the order of their declaration, with the members of oneofs.
+    /// The fields, in the order of their declaration, with the members of oneofs.
     pub fields: Vec<Field>,
-    /// Whether it holds a key and a value of a map.
+    /// Whether the message holds a key and a value of a map.
     pub is_map_entry: bool,
-    /// Whether it is the entry of a `map<>` in a text, which has no declaration of its own.
+    /// Whether the message is the entry of a `map<>` in a text, which has no declaration of its own.
     pub(super) is_implicit: bool,
-    /// Whether it is printed as a part of a field, as a map or a group.
+    /// Whether the message is printed as a part of a field, as a map or a group.
     pub(super) is_inline: bool,
     pub(super) file: usize,
     pub(super) visibility: Visibility,
-    /// Without the hidden ones that a descriptor has for each `optional` field of proto3.
+    /// The oneofs, without the hidden ones that a descriptor has for each `optional` field of proto3.
     pub(super) oneofs: Vec<Oneof>,
     pub(super) scope: Scope,
     pub(super) extension_ranges: Vec<(RangeInclusive<i64>, Options)>,
     pub(super) reserved: Reserved,
     pub(super) options: Options,
-    /// These hold places in `fields`.
+    /// The places in `fields`, by number, by name and by JSON name.
     pub(super) by_number: BTreeMap<u64, usize>,
     pub(super) by_name: HashMap<String, usize>,
     pub(super) by_json_name: HashMap<String, usize>,
@@ -127,35 +127,35 @@ pub struct Message {
 /// The declaration of a field.
 #[derive(Debug, Default)]
 pub struct Field {
-    /// Its name.
+    /// The name of the field.
     pub name: String,
-    /// Its number.
+    /// The number of the field.
     pub number: u64,
-    /// Its type. That of a map is the message of its entries.
+    /// The type of the field. The type of a map is the message of its entries.
     pub kind: Type,
-    /// The place of its oneof among those of the message.
+    /// The place of the field's oneof among the oneofs of the message.
     pub oneof: Option<usize>,
-    /// Whether a message can tell the default value from a missing one.
+    /// Whether a message can distinguish the default value from a missing one.
     pub has_presence: bool,
-    /// Whether a message must have it.
+    /// Whether a message must have the field.
     pub is_required: bool,
-    /// Whether serializers write all its values behind one tag.
+    /// Whether serializers write all values of the field after one tag.
     pub is_packed: bool,
-    /// Whether serializers write its message between two tags.
+    /// Whether serializers write the field's message between two tags.
     pub is_delimited: bool,
-    /// As it is written.
+    /// The label, as it is written.
     pub(super) label: Option<Label>,
-    /// As it is written.
+    /// The name of the type, as it is written.
     pub(super) type_name: String,
     pub(super) is_group: bool,
-    /// Whether it is printed with the message that is its type, as a map or a group.
+    /// Whether the field is printed with the message that is its type, as a map or a group.
     pub(super) is_inline: bool,
     pub(super) default: Option<Constant>,
     pub(super) json_name: Option<String>,
     pub(super) options: Options,
 }
 
-/// With its number in descriptors.
+/// The label of a field, with its number in descriptors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Label {
     Optional = 1,
@@ -221,7 +221,7 @@ pub struct Enum {
     pub(super) values: Vec<EnumValue>,
     pub(super) reserved: Reserved,
     pub(super) options: Options,
-    /// These two hold places in `values`.
+    /// The places in `values`, by number and by name.
     pub(super) by_number: HashMap<i32, usize>,
     pub(super) by_name: HashMap<String, usize>,
 }
@@ -335,7 +335,7 @@ impl Schema {
         Ok(self.messages.len() - 1)
     }
 
-    /// The same for an enum.
+    /// Adds an enum to the file that is being read, and returns its id.
     pub(super) fn add_enum(&mut self, mut declared: Enum) -> Result<usize, SchemaError> {
         self.count(1)?;
         declared.file = self.files.len();
@@ -347,7 +347,7 @@ impl Schema {
         Ok(self.enums.len() - 1)
     }
 
-    /// The same for an extension.
+    /// Adds an extension to the file that is being read, and returns its id.
     pub(super) fn add_extension(
         &mut self,
         scope: &str,
@@ -423,13 +423,13 @@ impl Message {
 }
 
 impl Field {
-    /// Whether it is a list or a map.
+    /// Whether the field is a list or a map.
     #[must_use]
     pub fn is_repeated(&self) -> bool {
         self.label == Some(Label::Repeated)
     }
 
-    /// Its name in Protobuf's JSON.
+    /// The field's name in Protobuf's JSON.
     #[must_use]
     pub fn json_name(&self) -> String {
         self.json_name

@@ -11,7 +11,7 @@ pub(super) fn assignment(setting: &Setting, indent: &str) -> String {
     text
 }
 
-/// The options behind a field, a value of an enum, or a range. Several have a line each.
+/// The options after a field, a value of an enum, or a range. Several have a line each.
 pub(super) fn bracketed(settings: &[Setting], indent: &str) -> String {
     match settings {
         [] => String::new(),

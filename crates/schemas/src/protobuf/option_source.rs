@@ -8,7 +8,7 @@ use super::source::Parser;
 use crate::SchemaError;
 
 impl Parser<'_> {
-    /// Reads a statement from behind the keyword `option`.
+    /// Reads the rest of a statement after the keyword `option`.
     pub(super) fn option(
         &mut self,
         options: &mut Options,
@@ -35,9 +35,9 @@ impl Parser<'_> {
     pub(super) fn bracketed_settings(&mut self) -> Result<Vec<Setting>, SchemaError> {
         let mut settings = Vec::new();
 
-        if self.tokens.take("[") {
+        if self.tokens.consume("[") {
             settings.push(self.setting()?);
-            while self.tokens.take(",") {
+            while self.tokens.consume(",") {
                 settings.push(self.setting()?);
             }
             self.tokens.expect("]")?;
@@ -60,12 +60,12 @@ impl Parser<'_> {
 
     fn setting(&mut self) -> Result<Setting, SchemaError> {
         let mut path = Vec::new();
-        while path.is_empty() || self.tokens.take(".") {
+        while path.is_empty() || self.tokens.consume(".") {
             if path.len() > OPTION_DEPTH_MAX {
                 return Err(too_deep());
             }
 
-            if self.tokens.take("(") {
+            if self.tokens.consume("(") {
                 path.push(format!("({})", self.tokens.type_name()?));
                 self.tokens.expect(")")?;
             } else {
@@ -81,12 +81,12 @@ impl Parser<'_> {
     }
 
     fn value(&mut self, depth: usize) -> Result<Constant, SchemaError> {
-        if !self.tokens.take("[") {
+        if !self.tokens.consume("[") {
             return self.single_value(depth);
         }
 
         let mut items = Vec::new();
-        while !self.tokens.take("]") {
+        while !self.tokens.consume("]") {
             if !items.is_empty() {
                 self.tokens.expect(",")?;
             }
@@ -100,17 +100,17 @@ impl Parser<'_> {
     fn single_value(&mut self, depth: usize) -> Result<Constant, SchemaError> {
         self.schema.count(1)?;
 
-        if self.tokens.take("{") {
+        if self.tokens.consume("{") {
             return self.members("}", depth + 1);
         }
-        if self.tokens.take("<") {
+        if self.tokens.consume("<") {
             return self.members(">", depth + 1);
         }
         if self.tokens.is_at_string() {
             return self.tokens.bytes().map(Constant::String);
         }
 
-        let sign = if self.tokens.take("-") { "-" } else { "" };
+        let sign = if self.tokens.consume("-") { "-" } else { "" };
         self.tokens.read("a value", |token| {
             let is_word = is_identifier(token) || constant::float(token).is_some();
             is_word.then(|| Constant::Word(format!("{sign}{token}")))
@@ -123,30 +123,30 @@ impl Parser<'_> {
         }
 
         let mut members = Vec::new();
-        while !self.tokens.take(end) {
+        while !self.tokens.consume(end) {
             let name = self.member_name()?;
-            let has_colon = self.tokens.take(":");
+            let has_colon = self.tokens.consume(":");
             if !has_colon && !matches!(self.tokens.peek(0), "{" | "<" | "[") {
                 return Err(self.tokens.error("a colon"));
             }
 
             members.push((name, self.value(depth)?));
 
-            let _has_separator = self.tokens.take(",") || self.tokens.take(";");
+            let _has_separator = self.tokens.consume(",") || self.tokens.consume(";");
         }
 
         Ok(Constant::Message(members))
     }
 
     fn member_name(&mut self) -> Result<String, SchemaError> {
-        if !self.tokens.take("[") {
+        if !self.tokens.consume("[") {
             return self.tokens.identifier();
         }
 
         let mut name = self.tokens.type_name()?;
 
         // This is the type URL of an `Any`.
-        if self.tokens.take("/") {
+        if self.tokens.consume("/") {
             name = format!("{name}/{}", self.tokens.dotted_name()?);
         }
 

@@ -101,7 +101,7 @@ pub(super) fn decode(
     Ok((settings, decoder.value_count))
 }
 
-/// Whether `protoc` would take a full name for a relative one in this scope.
+/// Whether `protoc` would mistake a full name for a relative one in this scope.
 fn is_shadowed(schema: &Schema, scope: &str, full_name: &str) -> bool {
     let first_part = full_name.split('.').next();
     let extension = |name: &str| schema.extensions_by_name.get(name);
@@ -151,9 +151,8 @@ pub(super) fn feature<'a>(settings: &'a [Setting], name: &str) -> Option<&'a str
             .find(|(member, _)| member == name)?
             .1
             .as_word(),
-        value => value
-            .as_word()
-            .filter(|_| setting.path == ["features", name]),
+        value if setting.path == ["features", name] => value.as_word(),
+        _ => None,
     })
 }
 

@@ -47,7 +47,7 @@ pub(super) fn print(schema: &Schema, file: usize, style: Style) -> String {
 struct PendingMessages {
     /// The place of each message in its scope, by its id.
     places: HashMap<usize, usize>,
-    /// The ids of those that are no part of a field.
+    /// The ids of the messages that are no part of a field.
     ids: VecDeque<usize>,
 }
 
@@ -125,7 +125,7 @@ impl<'a> Printer<'a> {
     }
 
     fn file(&mut self, file: &'a File) {
-        // A descriptor does not tell whether the text named proto2.
+        // A descriptor does not say whether the text named proto2.
         let shows_proto2 = self.style == Style::Canonical && file.syntax.is_some();
 
         match self.syntax {
@@ -261,7 +261,7 @@ impl<'a> Printer<'a> {
         self.messages_before(usize::MAX, pending);
     }
 
-    /// Prints a message or a group from behind its first brace.
+    /// Prints the rest of a message or a group after its first brace.
     fn body(&mut self, message: &'a Message) {
         let mut pending = self.pending_messages(&message.scope);
         self.reserved(&message.reserved, FIELD_NUMBER_MAX.cast_signed());
@@ -290,7 +290,9 @@ impl<'a> Printer<'a> {
             self.open(&format!("oneof {}", oneof.name));
             self.options(oneof.options);
             self.section();
-            fields.into_iter().for_each(|field| self.field(field));
+            for field in fields {
+                self.field(field);
+            }
             self.close("}");
         }
 
@@ -320,11 +322,12 @@ impl<'a> Printer<'a> {
         );
         let type_name = |field: &Field| self.type_name(field.kind, &field.type_name);
 
-        match self
-            .schema
-            .message_of(field.kind)
-            .filter(|_| field.is_inline)
-        {
+        let inline_message = if field.is_inline {
+            self.schema.message_of(field.kind)
+        } else {
+            None
+        };
+        match inline_message {
             Some(group) if field.is_group => {
                 self.open(&format!("{label}group {} {rest}", simple(&group.full_name)));
                 self.body(group);

@@ -38,18 +38,18 @@ impl Parser<'_> {
             ..File::default()
         };
         while !self.tokens.peek(0).is_empty() {
-            if self.tokens.take(";") {
+            if self.tokens.consume(";") {
                 continue;
             }
 
-            if file.package.is_empty() && self.tokens.take("package") {
+            if file.package.is_empty() && self.tokens.consume("package") {
                 file.package = self.tokens.dotted_name()?;
                 self.tokens.expect(";")?;
-            } else if self.tokens.take("import") {
+            } else if self.tokens.consume("import") {
                 file.imports.push(self.import()?);
-            } else if self.tokens.take("option") {
+            } else if self.tokens.consume("option") {
                 self.option(&mut file.options, "FileOptions", &package)?;
-            } else if self.tokens.take("service") {
+            } else if self.tokens.consume("service") {
                 file.services.push(self.service(&package)?);
             } else if self.is_at_declaration() {
                 self.declaration(&package, &mut file.scope)?;
@@ -64,8 +64,8 @@ impl Parser<'_> {
     }
 
     fn syntax(&mut self) -> Result<Option<Syntax>, SchemaError> {
-        let is_edition = self.tokens.take("edition");
-        if !is_edition && !self.tokens.take("syntax") {
+        let is_edition = self.tokens.consume("edition");
+        if !is_edition && !self.tokens.consume("syntax") {
             return Ok(None);
         }
 
@@ -93,17 +93,17 @@ impl Parser<'_> {
         ];
         let kind = kinds
             .into_iter()
-            .find(|(keyword, _)| self.tokens.take(keyword));
+            .find(|(keyword, _)| self.tokens.consume(keyword));
 
         let path = self.tokens.string()?;
         self.tokens.expect(";")?;
         Ok((kind.map_or(ImportKind::Plain, |(_, kind)| kind), path))
     }
 
-    /// Moves to the next statement of a block. Returns false behind the end of the block.
+    /// Moves to the next statement of a block. Returns false once it has passed the end of the block.
     fn has_statement(&mut self) -> bool {
-        while self.tokens.take(";") {}
-        !self.tokens.take("}")
+        while self.tokens.consume(";") {}
+        !self.tokens.consume("}")
     }
 
     fn is_at_declaration(&self) -> bool {
@@ -115,7 +115,7 @@ impl Parser<'_> {
 
     /// Reads a message, an enum, or a block of extensions.
     fn declaration(&mut self, scope_name: &str, scope: &mut Scope) -> Result<(), SchemaError> {
-        if self.tokens.take("extend") {
+        if self.tokens.consume("extend") {
             let extendee = self.tokens.type_name()?;
             self.tokens.expect("{")?;
 
@@ -132,7 +132,7 @@ impl Parser<'_> {
         let keywords = [("export", Visibility::Export), ("local", Visibility::Local)];
         let keyword = keywords
             .into_iter()
-            .find(|(keyword, _)| self.tokens.take(keyword));
+            .find(|(keyword, _)| self.tokens.consume(keyword));
         let visibility = keyword.map_or(Visibility::Unset, |(_, visibility)| visibility);
         let is_message = self.tokens.identifier()? == "message";
         let full_name = full_name(scope_name, &self.tokens.identifier()?)?;
@@ -159,17 +159,17 @@ impl Parser<'_> {
         self.tokens.expect("{")?;
 
         while self.has_statement() {
-            if self.tokens.take("option") {
+            if self.tokens.consume("option") {
                 self.option(
                     &mut message.options,
                     "MessageOptions",
                     parent(&message.full_name),
                 )?;
-            } else if self.tokens.take("oneof") {
+            } else if self.tokens.consume("oneof") {
                 self.oneof(&mut message)?;
-            } else if self.tokens.take("reserved") {
+            } else if self.tokens.consume("reserved") {
                 self.reserved(&mut message.reserved, FIELD_NUMBER_MAX.cast_signed())?;
-            } else if self.tokens.take("extensions") {
+            } else if self.tokens.consume("extensions") {
                 self.extension_ranges(&mut message)?;
             } else if self.is_at_declaration() {
                 self.declaration(&message.full_name, &mut message.scope)?;
@@ -209,7 +209,7 @@ impl Parser<'_> {
         self.tokens.expect("{")?;
 
         while self.has_statement() {
-            if self.tokens.take("option") {
+            if self.tokens.consume("option") {
                 self.option(&mut oneof.options, "OneofOptions", &message.full_name)?;
             } else {
                 let field = self.field(&message.full_name, &mut message.scope)?;
@@ -230,13 +230,13 @@ impl Parser<'_> {
 
         let label = Label::ALL
             .into_iter()
-            .find(|label| self.tokens.take(label.keyword()));
+            .find(|label| self.tokens.consume(label.keyword()));
         let mut field = Field {
             label,
             type_name: self.tokens.type_name()?,
             ..Field::default()
         };
-        let is_map = field.type_name == "map" && label.is_none() && self.tokens.take("<");
+        let is_map = field.type_name == "map" && label.is_none() && self.tokens.consume("<");
         let entry_types = if is_map {
             Some(self.entry_types()?)
         } else {
@@ -356,7 +356,7 @@ impl Parser<'_> {
             };
             reserved.names.push(name);
 
-            if !self.tokens.take(",") {
+            if !self.tokens.consume(",") {
                 return self.tokens.expect(";");
             }
         }
@@ -364,14 +364,14 @@ impl Parser<'_> {
 
     fn ranges(&mut self, number_max: i64) -> Result<Vec<RangeInclusive<i64>>, SchemaError> {
         let mut ranges = Vec::new();
-        while ranges.is_empty() || self.tokens.take(",") {
+        while ranges.is_empty() || self.tokens.consume(",") {
             self.schema.count(1)?;
 
             let start = self.tokens.int32()?.into();
             let mut end = start;
 
-            if self.tokens.take("to") {
-                end = if self.tokens.take("max") {
+            if self.tokens.consume("to") {
+                end = if self.tokens.consume("max") {
                     number_max
                 } else {
                     self.tokens.int32()?.into()
@@ -389,9 +389,9 @@ impl Parser<'_> {
         self.tokens.expect("{")?;
 
         while self.has_statement() {
-            if self.tokens.take("option") {
+            if self.tokens.consume("option") {
                 self.option(&mut declared.options, "EnumOptions", scope_name)?;
-            } else if self.tokens.take("reserved") {
+            } else if self.tokens.consume("reserved") {
                 self.reserved(&mut declared.reserved, i32::MAX.into())?;
             } else {
                 self.schema.count(1)?;
@@ -424,7 +424,7 @@ impl Parser<'_> {
         self.tokens.expect("{")?;
 
         while self.has_statement() {
-            if self.tokens.take("option") {
+            if self.tokens.consume("option") {
                 self.option(&mut service.options, "ServiceOptions", package)?;
             } else {
                 service.methods.push(self.method(package)?);
@@ -448,7 +448,7 @@ impl Parser<'_> {
             options: None,
         };
 
-        if !self.tokens.take("{") {
+        if !self.tokens.consume("{") {
             return self.tokens.expect(";").map(|()| method);
         }
 
@@ -462,7 +462,7 @@ impl Parser<'_> {
 
     fn method_message(&mut self) -> Result<(TypeName, bool), SchemaError> {
         self.tokens.expect("(")?;
-        let is_stream = self.tokens.take("stream");
+        let is_stream = self.tokens.consume("stream");
         let name = self.tokens.type_name()?;
         self.tokens.expect(")")?;
         Ok((name.into(), is_stream))

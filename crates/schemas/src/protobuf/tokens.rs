@@ -7,7 +7,7 @@ use crate::SchemaError;
 /// The tokens of a text, and a place among them.
 pub(super) struct Tokens<'a> {
     text: &'a str,
-    /// Each with its position in bytes. A string has its quotes.
+    /// The tokens, each with its position in bytes. A string has its quotes.
     tokens: Vec<(usize, &'a str)>,
     next: usize,
 }
@@ -78,7 +78,7 @@ impl<'a> Tokens<'a> {
         Ok(package)
     }
 
-    /// The token so many places behind the next one. It is empty at the end of the text.
+    /// The token `distance` places after the next one. It is empty at the end of the text.
     pub(super) fn peek(&self, distance: usize) -> &'a str {
         self.tokens
             .get(self.next + distance)
@@ -93,15 +93,15 @@ impl<'a> Tokens<'a> {
         SchemaError::syntax(expected, self.text, position)
     }
 
-    /// Moves behind `token` if it is next.
-    pub(super) fn take(&mut self, token: &str) -> bool {
+    /// Moves past `token` if it is next.
+    pub(super) fn consume(&mut self, token: &str) -> bool {
         let is_next = self.peek(0) == token;
         self.next += usize::from(is_next);
         is_next
     }
 
     pub(super) fn expect(&mut self, token: &'static str) -> Result<(), SchemaError> {
-        if self.take(token) {
+        if self.consume(token) {
             return Ok(());
         }
 
@@ -113,7 +113,7 @@ impl<'a> Tokens<'a> {
         }))
     }
 
-    /// Moves behind the next token if `read` understands it.
+    /// Moves past the next token if `read` understands it.
     pub(super) fn read<T>(
         &mut self,
         expected: &'static str,
@@ -133,7 +133,7 @@ impl<'a> Tokens<'a> {
 
     pub(super) fn dotted_name(&mut self) -> Result<String, SchemaError> {
         let mut name = self.identifier()?;
-        while self.take(".") {
+        while self.consume(".") {
             name = format!("{name}.{}", self.identifier()?);
             check_length(&name)?;
         }
@@ -142,12 +142,12 @@ impl<'a> Tokens<'a> {
 
     /// A name that may begin with a dot.
     pub(super) fn type_name(&mut self) -> Result<String, SchemaError> {
-        let dot = if self.take(".") { "." } else { "" };
+        let dot = if self.consume(".") { "." } else { "" };
         Ok(format!("{dot}{}", self.dotted_name()?))
     }
 
     pub(super) fn int32(&mut self) -> Result<i32, SchemaError> {
-        let sign = if self.take("-") { -1 } else { 1 };
+        let sign = if self.consume("-") { -1 } else { 1 };
         self.read("an integer of at most 32 bits", |token| {
             i32::try_from(sign * constant::integer(token)?).ok()
         })
@@ -157,7 +157,7 @@ impl<'a> Tokens<'a> {
         self.peek(0).starts_with(['"', '\''])
     }
 
-    /// Adjacent strings are one.
+    /// Reads the bytes of a string. Adjacent strings are one.
     pub(super) fn bytes(&mut self) -> Result<Vec<u8>, SchemaError> {
         if !self.is_at_string() {
             return Err(self.error("a string"));

@@ -85,7 +85,7 @@ impl Type {
         }
     }
 
-    /// Whether a repeated field may have all its values behind one tag.
+    /// Whether a repeated field may have all its values after one tag.
     #[must_use]
     pub fn is_packable(self) -> bool {
         !matches!(self.zero(), Value::Bytes(_))

@@ -128,7 +128,7 @@ struct Checker<'a> {
     syntax: Syntax,
     /// The feature that the file sets for all its enums.
     file_enum_type: Option<&'a str>,
-    /// By the ids of the messages that the file extends.
+    /// The extension ranges, by the ids of the messages that the file extends.
     extension_ranges: HashMap<usize, Ranges<'a>>,
 }
 
@@ -140,7 +140,7 @@ impl<'a> Checker<'a> {
         )
     }
 
-    /// The values of an enum are in the scope around it.
+    /// The names in a scope. The values of an enum are in the scope around it.
     fn names_in(&self, scope: &'a Scope) -> impl Iterator<Item = &'a str> {
         let schema = self.schema;
         let messages = schema.messages_in(scope).map(|it| simple(&it.full_name));

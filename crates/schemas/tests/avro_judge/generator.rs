@@ -94,9 +94,10 @@ impl Generator {
         let short = full_name
             .strip_prefix(&format!("{namespace}."))
             .filter(|it| !it.contains('.'));
-        let name = short
-            .filter(|_| self.random.one_in(2))
-            .unwrap_or(&full_name);
+        let name = match short {
+            Some(short) if self.random.one_in(2) => short,
+            _ => &full_name,
+        };
 
         let is_wrapped = short.is_some() && self.random.one_in(8);
         if is_wrapped {
@@ -107,7 +108,11 @@ impl Generator {
     }
 
     fn union(&mut self, namespace: &str, depth: usize) -> Json {
-        let mut branches = Vec::from_iter(self.random.one_in(2).then(|| Json::from("null")));
+        let mut branches = Vec::new();
+        if self.random.one_in(2) {
+            branches.push(Json::from("null"));
+        }
+
         for _ in 0..self.random.below(4) {
             let known_count = self.defined.len();
             let branch = self.any(namespace, depth);
@@ -142,7 +147,9 @@ impl Generator {
                     member("type", "enum"),
                     member("symbols", Json::Array(symbols)),
                 ];
-                members.extend(self.random.one_in(3).then(|| member("default", "A")));
+                if self.random.one_in(3) {
+                    members.push(member("default", "A"));
+                }
 
                 members
             }
@@ -214,14 +221,14 @@ impl Generator {
 
         if spelling == 0 {
             members.push(member("name", format!("{namespace}.{name}").as_str()));
-            members.extend(
-                self.random
-                    .one_in(3)
-                    .then(|| member("namespace", "ignored")),
-            );
+            if self.random.one_in(3) {
+                members.push(member("namespace", "ignored"));
+            }
         } else {
             members.push(member("name", name.as_str()));
-            members.extend((spelling == 1).then(|| member("namespace", namespace)));
+            if spelling == 1 {
+                members.push(member("namespace", namespace));
+            }
         }
 
         if self.random.one_in(5) {

@@ -76,7 +76,9 @@ fn change_list(
 ) {
     match generator.random.below(5) {
         0 => items.reverse(),
-        1 | 2 if !items.is_empty() => drop(items.remove(generator.random.below(items.len()))),
+        1 | 2 if !items.is_empty() => {
+            items.remove(generator.random.below(items.len()));
+        }
         _ => items.push(new_item(generator)),
     }
 }

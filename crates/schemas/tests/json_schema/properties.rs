@@ -74,7 +74,8 @@ proptest! {
     #[test]
     fn a_compatible_reader_accepts_the_values_of_the_writer(old in schemas(), new in schemas()) {
         if faults(&old, &new).is_empty() {
-            let (old, new) = (schema(&old), schema(&new));
+            let old = schema(&old);
+            let new = schema(&new);
             for value in VALUES.into_iter().filter(|it| validate(&old, it).is_ok()) {
                 prop_assert_eq!(validate(&new, value), Ok(()), "{}", value);
             }

@@ -7,7 +7,7 @@
 //! have pauses: no record comes before its pause is over, and none that is paused keeps a fetch from new records.
 //!
 //! The topics of the state and of the dead letters are down at times, and letters are given up. Groups are reset and
-//! deleted behind the back of their window, which must notice that.
+//! deleted without the knowledge of their window, which must notice that.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -40,7 +40,7 @@ struct Delivery {
     unwritten: Option<AcknowledgeType>,
 }
 
-/// The pause after so many deliveries.
+/// The pause after `count` deliveries.
 fn pause(settings: &Settings, count: i16) -> Duration {
     let seconds = [2, 6, 18].get(count as usize - 1).copied().unwrap_or(20);
     if settings.backoff.is_on() {
@@ -216,10 +216,10 @@ impl History {
                 (self.window.start_offset().0 + self.below(20) - 12).clamp(0, self.log_end),
             ))),
             // Compaction keeps the last batch.
-            98 if self.log.len() > 1 => drop(
+            98 if self.log.len() > 1 => {
                 self.log
-                    .remove(self.below(self.log.len() as i64 - 1) as usize),
-            ),
+                    .remove(self.below(self.log.len() as i64 - 1) as usize);
+            }
             _ => self.log_start = self.log_end.min(self.log_start + self.below(25)),
         }
     }
@@ -455,25 +455,36 @@ impl History {
             self.seed
         );
 
-        for (offset, &kind) in offsets.zip(types.iter().cycle()).filter(|_| result.is_ok()) {
+        if result.is_err() {
+            return;
+        }
+
+        for (offset, &kind) in offsets.zip(types.iter().cycle()) {
             let Some(delivery) = self.deliveries.get_mut(&offset) else {
                 continue;
             };
 
             delivery.unwritten = None;
             self.last_accepted.remove(&offset);
-            self.last_accepted
-                .extend(matches!(kind, Accept | Gap).then_some(offset));
+            if matches!(kind, Accept | Gap) {
+                self.last_accepted.insert(offset);
+            }
 
             match kind {
-                _ if offset < start => drop(self.deliveries.remove(&offset)),
+                _ if offset < start => {
+                    self.deliveries.remove(&offset);
+                }
                 Renew => delivery.expires = self.now + self.settings.lock_duration,
                 _ => delivery.acknowledged = Some((kind, false)),
             }
 
             match kind {
-                Accept | Gap => drop(self.accepted.insert(offset)),
-                Reject => drop(self.discarded.insert(offset)),
+                Accept | Gap => {
+                    self.accepted.insert(offset);
+                }
+                Reject => {
+                    self.discarded.insert(offset);
+                }
                 Release | Renew => {}
             }
         }
@@ -606,7 +617,8 @@ impl History {
             return;
         }
 
-        (self.first_offset, self.noticed_changes) = (first_offset, self.noticed_changes + 1);
+        self.first_offset = first_offset;
+        self.noticed_changes += 1;
 
         for offsets in [
             &mut self.confirmed,

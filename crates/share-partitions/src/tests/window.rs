@@ -771,7 +771,7 @@ fn pause_grows_up_to_its_limit_and_is_stored_as_available() {
 }
 
 #[test]
-fn paused_record_holds_up_no_other_and_those_behind_it_take_no_memory() {
+fn paused_record_holds_up_no_other_and_those_after_it_take_no_memory() {
     let log: Vec<_> = (0..2000)
         .map(|batch| (10 * batch, 10 * batch + 9))
         .collect();

@@ -1,4 +1,4 @@
-//! Ends deliveries at the word of their member, or because its session has ended.
+//! Ends deliveries because their member acknowledges them, or because its session has ended.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -52,9 +52,9 @@ pub struct LogBatch {
     pub base_offset: Offset,
     /// The last offset, inclusive.
     pub last_offset: Offset,
-    /// Whether it belongs to an aborted transaction, and the group only reads committed records.
+    /// Whether the batch belongs to an aborted transaction, and the group only reads committed records.
     pub is_aborted: bool,
-    /// Whether it has records for applications: it is no marker, and compaction has not emptied it.
+    /// Whether the batch has records for applications: it is no marker, and compaction has not emptied it.
     pub has_data: bool,
 }
 
@@ -234,7 +234,7 @@ impl Window {
             acquired: Vec::new(),
         };
 
-        acquisition.take(offsets);
+        acquisition.take_available(offsets);
 
         let mut acquired = acquisition.acquired;
         let has_aborted = batches.iter().any(|batch| batch.is_aborted);
@@ -272,8 +272,8 @@ impl Window {
                 let is_held =
                     matches!(&span.state, RecordState::Acquired(lock) if *lock.member == *member);
                 if is_held && span.delivery_count == records.delivery_count {
-                    (span.state, span.delivery_count) =
-                        (RecordState::Available, span.delivery_count - 1);
+                    span.state = RecordState::Available;
+                    span.delivery_count -= 1;
                     self.redeliveries -= if span.delivery_count > 0 {
                         span.count().unsigned_abs()
                     } else {
@@ -365,7 +365,7 @@ struct Acquisition<'a> {
 
 impl Acquisition<'_> {
     /// Acquires available records among `offsets`, until the fetch has enough.
-    fn take(&mut self, mut offsets: Range<i64>) {
+    fn take_available(&mut self, mut offsets: Range<i64>) {
         while self.wanted > 0 && !offsets.is_empty() {
             let Some(span) = self
                 .window

@@ -17,7 +17,8 @@ pub struct Blockage {
 }
 
 impl Window {
-    /// `None` if the window has room, if it reaches `log_end`, or if members are at work on most of it.
+    /// What blocks the window. `None` if the window has room, if it reaches `log_end`, or if members are at work on
+    /// most of it.
     #[must_use]
     pub fn blockage(&self, log_end: Offset, settings: &Settings) -> Option<Blockage> {
         if self.room(settings) > 0 || self.end() >= log_end.0 {

@@ -9,8 +9,8 @@ use std::time::Duration;
 use super::{Settings, Window};
 use crate::spans::{Lock, Outcome, RecordState, Span};
 
-/// So many records that await a retry take no room in a window. With the most locks, the stored state then still fits
-/// into a batch of 1 MiB.
+/// The number of records that may await a retry and take no room in a window. With the most locks, the stored state
+/// then still fits into a batch of 1 MiB.
 pub(crate) const PAUSED_RECORDS_MAX: i64 = 10_000;
 
 /// The pauses of a group.
@@ -31,7 +31,7 @@ impl Backoff {
         !self.first.is_zero()
     }
 
-    /// The pause after so many deliveries.
+    /// The pause after `delivery_count` deliveries.
     fn after(&self, delivery_count: i16) -> Duration {
         let seconds =
             self.first.as_secs_f64() * self.multiplier.powi(i32::from(delivery_count) - 1);

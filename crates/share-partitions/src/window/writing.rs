@@ -113,7 +113,7 @@ pub struct DeadLetterRange {
     pub last_offset: Offset,
     /// How often the records were delivered.
     pub delivery_count: i16,
-    /// Why they go there.
+    /// Why the records go to the dead-letter queue.
     pub cause: DeadLetterCause,
 }
 
@@ -169,7 +169,8 @@ impl Window {
     pub fn truncate(&mut self, end: Offset) {
         self.start = self.start.min(end.0);
         self.spans.remove_from(end.0);
-        (self.stored_start, self.stored_end) = (Some(self.start_offset()), self.start);
+        self.stored_start = Some(self.start_offset());
+        self.stored_end = self.start;
 
         for span in self.spans.iter_mut() {
             span.batch = span

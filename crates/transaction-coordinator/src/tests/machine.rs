@@ -203,7 +203,9 @@ impl Machine {
             let is_committed = is_written && self.writes != Writes::TimeOut;
             if is_committed {
                 self.committed = self.log.len();
-                replies.into_iter().for_each(|reply| reply.send(Ok(())));
+                for reply in replies {
+                    reply.send(Ok(()));
+                }
             }
 
             for completion in completions {
@@ -265,10 +267,10 @@ impl Machine {
         &mut self,
         operation: Operation,
     ) -> ReplyFuture<Result<OperationResult, ErrorCode>> {
-        let client = self
-            .client
-            .clone()
-            .filter(|_| !matches!(operation, Operation::AddPartitions { .. }));
+        let client = match operation {
+            Operation::AddPartitions { .. } => None,
+            _ => self.client.clone(),
+        };
 
         self.request(|responder| {
             TransactionRequest::Operate(

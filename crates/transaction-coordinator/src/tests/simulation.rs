@@ -204,7 +204,7 @@ impl World {
         }
     }
 
-    fn take(&mut self, step: &Step) {
+    fn run_step(&mut self, step: &Step) {
         match step {
             Step::Begin(client, continues) => self.begin(*client, *continues),
             Step::Write(client, partition) => self.write(*client, *partition),
@@ -254,7 +254,11 @@ impl World {
     }
 
     fn begin(&mut self, client: usize, continues: bool) {
-        let expected = self.clients[client].producer.filter(|_| continues);
+        let expected = if continues {
+            self.clients[client].producer
+        } else {
+            None
+        };
         self.clients
             .iter_mut()
             .for_each(|client| client.may_be_fenced = true);
@@ -303,7 +307,7 @@ impl World {
             ..
         } = self.clients[client];
 
-        let Some(producer) = producer.filter(|_| ending.is_none()) else {
+        let (Some(producer), None) = (producer, ending) else {
             return;
         };
 
@@ -365,11 +369,12 @@ impl World {
         self.clients[client].ending = Some(is_commit);
         self.asked.entry(transaction).or_insert((is_commit, false));
 
-        match self
-            .machine
-            .end(producer, is_commit, version)
-            .filter(|_| is_answered)
-        {
+        let answer = self.machine.end(producer, is_commit, version);
+        if !is_answered {
+            return;
+        }
+
+        match answer {
             Some(Ok(next)) => {
                 self.asked.insert(transaction, (is_commit, true));
                 self.next_transaction(client, next);
@@ -421,7 +426,7 @@ impl World {
     /// Lets everything come to an end.
     fn finish(&mut self) {
         for _ in 0..5 {
-            self.take(&Step::Wait(80));
+            self.run_step(&Step::Wait(80));
             while !self.sendings.is_empty() {
                 self.deliver(0, true);
                 self.collect_markers();
@@ -472,7 +477,7 @@ proptest! {
     ) {
         let mut world = World::new(feature_level, versions, epoch);
         for step in &steps {
-            world.take(step);
+            world.run_step(step);
         }
         world.finish();
         world.check_outcomes();

@@ -81,7 +81,7 @@ fn every_state_answers_every_request_as_kafka_does() {
     const STAGES: [TransactionState; 5] =
         [Empty, Ongoing, CompleteCommit, CompleteAbort, PrepareCommit];
 
-    // Nobody can tell a late request from an early one while a transaction ends.
+    // While a transaction ends, a late request cannot be distinguished from an early one.
     let answers: [(&str, Operation, [&str; 5]); 24] = [
         // Each transaction has an epoch of its own.
         (

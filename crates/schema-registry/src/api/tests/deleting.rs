@@ -167,8 +167,13 @@ proptest! {
                     let (id, _) = registry.register(&subject, &record(&[&field])).unwrap();
                     prop_assert_eq!(&*meanings.entry(id).or_insert(field.clone()), &field);
                 }
-                4 | 5 => drop(registry.call(&format!("DELETE /subjects/{subject}?permanent={permanent}"))),
-                6 | 7 => drop(registry.call(&format!("DELETE /subjects/{subject}/versions/{version}?permanent={permanent}"))),
+                4 | 5 => {
+                    let _ = registry.call(&format!("DELETE /subjects/{subject}?permanent={permanent}"));
+                }
+                6 | 7 => {
+                    let path = format!("/subjects/{subject}/versions/{version}");
+                    let _ = registry.call(&format!("DELETE {path}?permanent={permanent}"));
+                }
                 _ => {
                     let before = registry.call("GET /schemas?deleted=true");
                     registry.compact();
