@@ -23,7 +23,7 @@ use crate::replica_manager::ReplicaManager;
 const SKEW_MAX_MS: i64 = 5 * 60 * 1000;
 /// How long a comparison holds, unless this clock jumps.
 const VALIDITY: Duration = Duration::from_secs(60);
-/// How often a broker looks whether the last comparison still holds.
+/// How often a broker checks whether the last comparison still holds.
 const COMPARISON_CHECK: Duration = Duration::from_secs(10);
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// How many other brokers are asked.
@@ -36,10 +36,10 @@ pub(crate) struct Clocks {
     /// The last time on which most clocks have agreed, this one counted. Producers read it, so it takes no lock.
     majority: ArcSwapOption<Reading>,
     comparing: tokio::sync::Mutex<()>,
-    /// Whether other brokers may answer than at the last comparison.
+    /// Whether the set of brokers that may answer has changed since the last comparison.
     is_outdated: AtomicBool,
     has_change: Notify,
-    /// The time of the first comparison: by this clock, or that of the broker's former run if that is later.
+    /// The time of the first comparison: by this clock, or the time of the broker's former run if that is later.
     first: OnceLock<Reading>,
 }
 
@@ -72,7 +72,7 @@ struct Comparison {
     others: Option<Reading>,
     /// Whether there are other brokers, all are down, and none has ever answered. A wrong clock is likeliest then.
     awaits_others: bool,
-    /// What the log has last said.
+    /// The verdict that was last logged.
     verdict: Verdict,
 }
 
@@ -114,19 +114,19 @@ impl Clocks {
     }
 
     /// The time by which state may expire while this clock shows `own_ms`. `None` if this clock is far ahead, and no
-    /// majority tells the right time.
+    /// majority shows the right time.
     fn expiry_time_ms(&self, own_ms: i64) -> Option<i64> {
         let others_ms = self
             .last
             .lock()
             .and_then(|last| last.others)
             .map(Reading::now_ms);
-
         let majority_ms = self
             .majority
             .load()
             .as_deref()
             .map(|majority| majority.now_ms());
+
         expiry_time_of(own_ms, others_ms, majority_ms)
     }
 
@@ -137,8 +137,8 @@ impl Clocks {
         now_ms.saturating_add(lag_ms)
     }
 
-    /// The latest time that may be right while this clock shows `now_ms`. Without a majority, nothing tells a clock
-    /// that is behind from one that has been ahead, or whose only neighbour is.
+    /// The latest time that may be right while this clock shows `now_ms`. Without a majority, a clock that is behind
+    /// cannot be distinguished from one that has been ahead, or whose only neighbour is.
     pub(crate) fn latest_possible(&self, now_ms: i64) -> i64 {
         if self.majority.load().is_some() {
             return self.corrected(now_ms);
@@ -178,6 +178,7 @@ fn expiry_time_of(own_ms: i64, others_ms: Option<i64>, majority_ms: Option<i64>)
     };
 
     // The last majority may have included this clock, and have been corrected since.
+
     majority_ms.map(|majority_ms| majority_ms.min(others_ms))
 }
 
@@ -229,7 +230,6 @@ impl ReplicaManager {
             .collect();
         let is_alone = others.is_empty();
         others.retain(|id| image.is_active(*id));
-
         let are_all_down = !is_alone && others.is_empty();
 
         // Beginning with the next id, so that not all brokers ask the same ones.
@@ -242,13 +242,16 @@ impl ReplicaManager {
             .take(ASKED_MAX)
             .map(|id| self.peers().time_ms(id, deadline));
         let mut times_ms: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
+
         let answered = upper_median(times_ms.clone()).map(Reading::of);
-        let others = answered
-            .or(last.and_then(|last| last.others))
-            .filter(|_| !is_alone);
+        let others = if is_alone {
+            None
+        } else {
+            answered.or(last.and_then(|last| last.others))
+        };
+
         let own = Reading::of(clock.now_ms());
         times_ms.push(own.time_ms);
-
         let majority = majority_of(&times_ms);
         if majority.is_some() || is_alone {
             clocks
@@ -257,7 +260,7 @@ impl ReplicaManager {
         }
 
         if majority.is_none() && times_ms.len() < asked_count + 1 {
-            // One that is still starting may tip the balance.
+            // A broker that is still starting may tip the balance.
             clocks.is_outdated.store(true, Ordering::Relaxed);
         }
 
@@ -271,13 +274,8 @@ impl ReplicaManager {
         });
 
         // When a whole cluster starts, one broker is the first.
-        let has_waited = clocks
-            .first
-            .get_or_init(|| self.first_reading())
-            .at
-            .elapsed()
-            >= COMPARISON_CHECK;
-
+        let first = clocks.first.get_or_init(|| self.first_reading());
+        let has_waited = first.at.elapsed() >= COMPARISON_CHECK;
         let verdict = self.report_clock(said, awaits_others && has_waited);
         *clocks.last.lock() = Some(Comparison {
             own,
@@ -296,7 +294,7 @@ impl ReplicaManager {
     }
 
     /// Compares the clocks in the background, because a broker has come or gone.
-    pub(crate) fn compare_clocks_anew(&self) {
+    pub(crate) fn compare_clocks_again(&self) {
         self.shared()
             .clocks
             .is_outdated
@@ -309,14 +307,8 @@ impl ReplicaManager {
         let (verdict, distance) = match (self.clock_lead(), self.clock_lag()) {
             (Some(lead), _) => (Verdict::Ahead, lead),
             (None, Some(lag)) => (Verdict::Behind, lag),
-            (None, None) => (
-                if is_unknown {
-                    Verdict::Unknown
-                } else {
-                    Verdict::Right
-                },
-                Duration::ZERO,
-            ),
+            (None, None) if is_unknown => (Verdict::Unknown, Duration::ZERO),
+            (None, None) => (Verdict::Right, Duration::ZERO),
         };
 
         match verdict {
@@ -332,7 +324,7 @@ impl ReplicaManager {
             ),
             Verdict::Ahead => tracing::error!(
                 ahead_seconds = distance.as_secs(),
-                "this broker's clock is far ahead of most other brokers', and no majority tells the right time; it \
+                "this broker's clock is far ahead of most other brokers', and no majority shows the right time; it \
                  deletes nothing by time until they agree"
             ),
             Verdict::Behind => tracing::error!(
@@ -345,8 +337,8 @@ impl ReplicaManager {
         verdict
     }
 
-    /// The time for the timestamps of records, in milliseconds since 1970: that of this broker's clock, unless that is
-    /// far behind most others.
+    /// The time for the timestamps of records, in milliseconds since 1970: the time of this broker's clock, unless that
+    /// is far behind most others.
     #[must_use]
     pub fn timestamp_ms(&self) -> i64 {
         self.shared()
@@ -379,9 +371,9 @@ impl ReplicaManager {
             .lead_of(self.environment().clock.now_ms())
     }
 
-    /// The time by which state may expire, in milliseconds since 1970: that of this broker's clock, or the majority's
-    /// if this clock is far ahead. `None` if it is far ahead, and no majority of the clocks agrees. It relies on the
-    /// last [`Self::compare_clocks`].
+    /// The time by which state may expire, in milliseconds since 1970: the time of this broker's clock, or the
+    /// majority's if this clock is far ahead. `None` if it is far ahead, and no majority of the clocks agrees. It
+    /// relies on the last [`Self::compare_clocks`].
     #[must_use]
     pub fn expiry_time_ms(&self) -> Option<i64> {
         self.shared()

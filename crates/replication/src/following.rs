@@ -25,10 +25,10 @@ use crate::traffic::TopicCount;
 pub struct FollowedLeader {
     /// The leader's broker id.
     pub leader: BrokerId,
-    /// The epoch in which it leads.
+    /// The epoch in which the leader leads.
     pub leader_epoch: LeaderEpoch,
-    /// Whether it retains tombstones and markers for followers that are catching up. Apache Kafka and earlier releases
-    /// do not.
+    /// Whether the leader retains tombstones and markers for followers that are catching up. Apache Kafka and earlier
+    /// releases do not.
     pub retains_deletes: bool,
     /// Whether this replica was in the ISR when it began to follow. The leader then has all its committed records.
     pub was_in_sync: bool,
@@ -69,10 +69,10 @@ impl FollowerState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FollowerPosition {
     pub(crate) leader_epoch: LeaderEpoch,
-    /// The end of its log, and so the next offset to fetch.
+    /// The end of the follower's log, and so the next offset to fetch.
     pub(crate) offset: Offset,
     pub(crate) log_start_offset: Offset,
-    /// The epoch of its last record, which lets the leader detect that the two logs have diverged.
+    /// The epoch of the follower's last record, which lets the leader detect that the two logs have diverged.
     pub(crate) last_fetched_epoch: Option<LeaderEpoch>,
     pub(crate) high_watermark: Offset,
     /// The first record that a coordinator wants on disk, and that is not there yet.
@@ -106,11 +106,11 @@ pub(crate) enum FollowingError {
     #[error("the leader has deleted the records with which the end of this log could be compared")]
     UncomparableEnd,
     /// The log is unchanged, and [`Partition::append_or_adopt_start`] has to follow.
-    #[error("the log of the new leader begins behind segments of this one")]
+    #[error("the log of the new leader begins after segments of this one")]
     UnexplainedStart,
     /// The disk cannot hold the old log and its new copy.
     #[error(
-        "the compacted partition has to be copied anew, which needs at least {needed_bytes} free bytes"
+        "the compacted partition has to be copied again, which needs at least {needed_bytes} free bytes"
     )]
     NoRoomForResync { needed_bytes: u64 },
 }
@@ -124,7 +124,7 @@ impl From<io::Error> for FollowingError {
 impl From<RemovalError> for FollowingError {
     fn from(error: RemovalError) -> Self {
         match error {
-            // A partition that has failed a check follows nobody any more.
+            // A partition that has failed a check follows no leader any more.
             RemovalError::Outdated | RemovalError::Forbidden(_) => Self::Overtaken,
             RemovalError::Storage(error) => error.into(),
         }
@@ -210,20 +210,18 @@ impl Partition {
         act: impl FnOnce(&mut LockedLog<'_>) -> Result<T, FollowingError>,
     ) -> Result<T, FollowingError> {
         let mut log = self.lock_log();
-
         // The log's lock keeps this replica from leading or following another leader until `act` has finished.
-        if self
+        let followed_epoch = self
             .role
             .read()
             .follower()
-            .is_none_or(|follower| follower.followed.leader_epoch != leader_epoch)
-        {
+            .map(|follower| follower.followed.leader_epoch);
+        if followed_epoch != Some(leader_epoch) {
             return Err(FollowingError::Overtaken);
         }
 
         let result = act(&mut log);
         self.mark();
-
         if let Err(FollowingError::Append(FollowError::Storage(error))) = &result {
             self.fail(error);
         }
@@ -247,8 +245,9 @@ impl Partition {
 
         let now_ms = self.environment.clock.now_ms();
         self.as_follower(leader_epoch, |log| {
-            // A response without records usually writes nothing, and must not pass for progress of the disk.
+            // A response without records usually writes nothing, and must not be mistaken for progress of the disk.
             let _operation = (!records.is_empty()).then(|| self.directory().operation());
+
             let start = self.reader().log_end_offset();
             self.check_against_leader_start(log, bounds.log_start_offset)?;
 
@@ -264,12 +263,10 @@ impl Partition {
 
             let has_gap = has_gap(records, start);
             let may_append = self.may_append(fetched, has_gap);
-
             if has_gap && !self.is_known_as_compacted(records) {
                 self.warn_of_unexplained_gap();
             } else if !may_append {
                 self.lags.store(true, Ordering::Relaxed);
-
                 let offsets = bounds.log_start_offset..start.plus(1);
                 self.begin_resync(
                     log,
@@ -280,12 +277,12 @@ impl Partition {
             }
 
             if bounds.high_watermark > start && self.has_uncommitted_compacted_end() {
-                // A leader that has copied a compacted log takes an epoch to begin at its first remaining batch. So it
-                // does not notice a log that has diverged within the gap before that batch.
-                match batch_headers(records)
+                // A leader that has copied a compacted log assumes that an epoch begins at its first remaining batch.
+                // So it does not notice a log that has diverged within the gap before that batch.
+                let first_epoch = batch_headers(records)
                     .next()
-                    .map(|first| LeaderEpoch(first.partition_leader_epoch))
-                {
+                    .map(|first| LeaderEpoch(first.partition_leader_epoch));
+                match first_epoch {
                     None => return Ok(()),
                     epoch if epoch > self.reader().latest_epoch() => {
                         self.set_compares_last_batch(true);
@@ -296,8 +293,7 @@ impl Partition {
             }
 
             let appended = self.append_fetched(log, fetched, now_ms);
-
-            // Also if some of them were refused.
+            // The records are confirmed even if some of them were refused.
             self.reader().confirm();
 
             let needs_flush = log.needs_flush(now_ms);
@@ -305,7 +301,6 @@ impl Partition {
                 self.flushes
                     .end_writing(Some(start..self.reader().log_end_offset()));
             }
-
             if log.take_rolled() || needs_flush || self.reader().unflushed_offset().is_some() {
                 self.flush_in_background();
             }
@@ -314,7 +309,6 @@ impl Partition {
                 // An empty log may have moved back to its first batch, which then did not fit on the disk.
                 log.fit_high_watermark();
             }
-
             appended?;
 
             // Otherwise the next fetch is out of range, and what this log then gives up is set aside.
@@ -358,11 +352,11 @@ impl Partition {
         let leader_epoch = fetched.leader_epoch;
         let start = fetched.bounds.log_start_offset;
 
-        match self
+        let appended = self
             .environment
             .workers
-            .measure(|| self.append_as_follower(fetched))
-        {
+            .measure(|| self.append_as_follower(fetched));
+        match appended {
             Err(FollowingError::UncomparableEnd) => self.restart_as_follower(leader_epoch, start),
             Err(FollowingError::UnexplainedStart) => {
                 self.as_follower(leader_epoch, |log| {
@@ -387,6 +381,7 @@ impl Partition {
 
         let appended = log.append_as_follower(&fetched.records, fetched.leader_epoch, now_ms);
         log.limit_followed_producers(fetched.offset, fetched.bounds.high_watermark, now_ms);
+
         appended.inspect(|()| {
             self.traffic()
                 .add(TopicCount::ReplicationBytesIn, fetched.records.len())
@@ -398,7 +393,7 @@ impl Partition {
     ///
     /// A leader forgets its epochs together with its records, so it names no divergence before its log start offset.
     /// Such records would shape the producer state: a transaction could stay open for good, or a retried batch could
-    /// pass for a duplicate.
+    /// be mistaken for a duplicate.
     fn has_uncomparable_end(&self, follower: &FollowerState, leader_start: Offset) -> bool {
         let reader = self.reader();
         let end = reader.log_end_offset();
@@ -408,8 +403,9 @@ impl Partition {
             && reader.latest_epoch() != Some(follower.followed.leader_epoch)
     }
 
-    /// Whether this log is empty, and begins behind its leader's. It has no epoch that would show a divergence, so the
-    /// leader may have new records there after an unclean election. As a leader, it would have them all deleted.
+    /// Whether this log is empty, and begins after the start of its leader's. It has no epoch that would show a
+    /// divergence, so the leader may have new records there after an unclean election. As a leader, it would have them
+    /// all deleted.
     fn may_lack_start_of_leader(&self, leader_start: Offset) -> bool {
         let reader = self.reader();
         leader_start < reader.log_start_offset()
@@ -427,12 +423,12 @@ impl Partition {
         log: &PartitionLog,
         leader_start: Offset,
     ) -> Result<(), FollowingError> {
-        if self
+        let is_checked = self
             .role
             .read()
             .follower()
-            .is_none_or(|follower| follower.is_start_checked)
-        {
+            .is_none_or(|follower| follower.is_start_checked);
+        if is_checked {
             return Ok(());
         }
 
@@ -464,6 +460,7 @@ impl Partition {
         let has_open_transaction = reader.last_stable_offset(Offset(i64::MAX)) <= end;
         let is_empty = reader.local_log_start_offset() == end
             && (!has_open_transaction || reader.has_remote_records());
+
         let mut role = self.role.write();
         let Role::Follower(follower) = &mut *role else {
             return !has_gap;
@@ -505,7 +502,7 @@ impl Partition {
                 leader = %follower.followed.leader,
                 log_end_offset = self.reader().log_end_offset().0,
                 "the leader's log has a gap, and the topic is not compacted; this replica keeps its records and continues \
-                 behind the gap. Unless the topic was once compacted, the leader has lost records: run `dohle recover \
+                 after the gap. Unless the topic was once compacted, the leader has lost records: run `dohle recover \
                  check`"
             );
         }
@@ -618,7 +615,6 @@ impl Partition {
             .read()
             .follower()
             .is_some_and(|it| self.has_uncomparable_end(it, leader_start));
-
         if has_only_deleted_records || is_uncomparable {
             self.restart_as_follower(leader_epoch, leader_start)?;
         }
@@ -663,6 +659,7 @@ impl Partition {
             log.remove(Removal::BehindLeader { start })?;
             self.cancel_resync(leader_epoch);
             self.set_compares_last_batch(false);
+
             tracing::info!(
                 topic_partition = %self.topic_partition(),
                 from = before.0,

@@ -37,9 +37,11 @@ use crate::replica_manager::{ReplicaManager, StartError};
 
 /// How long the publisher waits for the partitions that a change affects. Usually they take some milliseconds.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// The same while earlier ones are still on their way: a disk seems to hang, and must not delay every change.
+/// How long it waits while earlier partitions are still on their way: a disk seems to hang, and must not delay every
+/// change.
 const PATIENCE_WHEN_BEHIND: Duration = Duration::from_millis(50);
-/// Yield after this many partitions, so that other tasks on the thread can run, heartbeats among them.
+/// The number of partitions after which a task yields, so that other tasks on the thread can run, heartbeats among
+/// them.
 const PARTITIONS_AT_ONCE: usize = 64;
 
 /// The partitions that are on their way to what the newest metadata wants.
@@ -54,14 +56,14 @@ pub(crate) struct PendingPartitions {
 #[derive(Default)]
 struct State {
     newest: Arc<Image>,
-    /// Exactly one task works on each of them. It ends once nothing is left to do.
+    /// The partitions that are on their way. Exactly one task works on each, and ends once nothing is left to do.
     changing: BTreeMap<TopicPartition, Change>,
     /// The topics with a log that could not be opened. The next change of any of their partitions tries again.
     unopened: BTreeSet<TopicId>,
     phase: Phase,
     /// Why partitions could not be opened during the start.
     failures: Vec<StartError>,
-    /// The folders that the start has set aside. The checkpoints with their names describe other logs.
+    /// The folders that the start has renamed as strays. The checkpoints with their names describe other logs.
     strays: BTreeSet<TopicPartition>,
 }
 
@@ -79,13 +81,13 @@ enum Phase {
 struct Change {
     /// Whether a missing log is expected.
     is_new: bool,
-    /// No longer wanted: its files are set aside before anything else happens.
+    /// A replica that is no longer wanted. Its folder is renamed for its deletion before anything else happens.
     leaving: Option<Arc<Partition>>,
     /// The last state that was reached, or that could not be reached.
     done: Option<Placement>,
     /// The number of attempts to open the log that failed for lack of open files or memory.
     shortages: u32,
-    /// Dropped at the end, for the publisher that waits for it.
+    /// A sender that is dropped at the end, for the publisher that waits for it.
     awaited: Option<mpsc::Sender<Infallible>>,
     /// Whether the publisher no longer waits.
     is_late: bool,
@@ -100,7 +102,7 @@ struct AffectedPartition {
 
 /// The next step of a partition.
 enum Step {
-    SetAside(Arc<Partition>),
+    Remove(Arc<Partition>),
     Open(Placement),
     Follow(Arc<Partition>, Placement),
 }
@@ -176,7 +178,6 @@ impl ReplicaManager {
                 StartError::NoDirectory(_) | StartError::FolderTaken { .. }
             )
         };
-
         let refusal = state
             .failures
             .drain(..)
@@ -198,12 +199,9 @@ impl ReplicaManager {
             &mut self.hosting().state.lock().newest,
             Arc::clone(&delta.to),
         );
-        if delta
-            .touched
-            .brokers()
-            .any(|id| before.is_active(id) != delta.to.is_active(id))
-        {
-            self.compare_clocks_anew();
+        let mut touched_brokers = delta.touched.brokers();
+        if touched_brokers.any(|id| before.is_active(id) != delta.to.is_active(id)) {
+            self.compare_clocks_again();
         }
 
         let gone_brokers = delta
@@ -224,14 +222,11 @@ impl ReplicaManager {
             let hosted = self.topic_by_id(id);
             let topic = delta.to.topic_by_id(id);
             let known = before.topic_by_id(id);
-
             let is_placed =
                 |partition: &PartitionImage| partition.replicas.contains(&self.node_id());
             for partition in hosted.iter().flat_map(|hosted| hosted.partitions()) {
-                if !topic
-                    .and_then(|topic| topic.partition(partition.index()))
-                    .is_some_and(is_placed)
-                {
+                let placed = topic.and_then(|topic| topic.partition(partition.index()));
+                if !placed.is_some_and(is_placed) {
                     gone.push(Arc::clone(partition));
                 }
             }
@@ -246,7 +241,6 @@ impl ReplicaManager {
 
             for (index, partition) in partitions {
                 done += 1;
-
                 if done % PARTITIONS_AT_ONCE == 0 {
                     tokio::task::yield_now().await;
                 }
@@ -257,15 +251,14 @@ impl ReplicaManager {
                     continue;
                 }
 
-                let topic_partition = TopicPartition {
-                    topic: topic.name.clone(),
-                    partition: index,
-                };
-
                 if hosted.is_some_and(|hosted| self.follow_at_once(hosted, partition)) {
                     continue;
                 }
 
+                let topic_partition = TopicPartition {
+                    topic: topic.name.clone(),
+                    partition: index,
+                };
                 let affected = AffectedPartition {
                     topic_partition,
                     is_new: !known.is_some_and(is_placed),
@@ -306,11 +299,11 @@ impl ReplicaManager {
         publish();
         self.follow_for_a_while(after_publishing).await;
 
-        if self
+        let has_set_aside = self
             .directories()
             .iter()
-            .any(|directory| directory.set_aside_bytes() > 0)
-        {
+            .any(|directory| directory.set_aside_bytes() > 0);
+        if has_set_aside {
             let deleted = delta
                 .touched
                 .topics()
@@ -379,7 +372,8 @@ impl ReplicaManager {
         }
     }
 
-    /// Must come before any partition gets the settings of `image`.
+    /// Notes a rebuild of the quorum in all log directories. This must come before any partition gets the settings of
+    /// `image`.
     fn note_rebuild(&self, image: &Image) {
         if let Some(rebuild) = image.founding().and_then(Founding::rebuild) {
             for directory in self.directories() {
@@ -428,7 +422,6 @@ impl ReplicaManager {
             .changing
             .values()
             .any(|change| change.is_late);
-
         let patience = if is_behind {
             PATIENCE_WHEN_BEHIND
         } else {
@@ -465,15 +458,8 @@ impl ReplicaManager {
     ) -> mpsc::Receiver<Infallible> {
         let (awaited, ended) = mpsc::channel(1);
         let mut begun = Vec::new();
-        for (
-            number,
-            AffectedPartition {
-                topic_partition,
-                is_new,
-                leaving,
-            },
-        ) in affected.into_iter().enumerate()
-        {
+
+        for (number, partition) in affected.into_iter().enumerate() {
             if number % PARTITIONS_AT_ONCE == PARTITIONS_AT_ONCE - 1 {
                 tokio::task::yield_now().await;
             }
@@ -483,6 +469,11 @@ impl ReplicaManager {
                 break;
             }
 
+            let AffectedPartition {
+                topic_partition,
+                is_new,
+                leaving,
+            } = partition;
             let change = state
                 .changing
                 .entry(topic_partition.clone())
@@ -500,7 +491,6 @@ impl ReplicaManager {
                 change.leaving = leaving;
             }
         }
-
         drop(awaited);
         self.advance(begun).await;
         ended
@@ -519,7 +509,6 @@ impl ReplicaManager {
                     &mut configs,
                     &mut steps,
                 );
-
                 if reached.peek().is_some() {
                     tokio::task::yield_now().await;
                 }
@@ -544,8 +533,7 @@ impl ReplicaManager {
         let mut late = Vec::new();
         for (topic_partition, done) in reached {
             let wanted = self.wanted(&state.newest, &topic_partition, configs);
-
-            // After a stop, there is none.
+            // After a stop, no partition has a change.
             let Some(change) = state.changing.get_mut(&topic_partition) else {
                 continue;
             };
@@ -555,7 +543,7 @@ impl ReplicaManager {
             }
 
             match next_step(change, wanted, hosted.partition(&topic_partition)) {
-                Some(Step::SetAside(partition)) => {
+                Some(Step::Remove(partition)) => {
                     steps
                         .leaving
                         .entry(position(&partition))
@@ -582,8 +570,9 @@ impl ReplicaManager {
         drop(state);
 
         if !late.is_empty() {
-            late.iter()
-                .for_each(|topic| self.moves().note_directory(*topic));
+            for topic in &late {
+                self.moves().note_directory(*topic);
+            }
             self.hosting().late.lock().extend(late);
             self.hosting().has_late.notify_one();
         }
@@ -652,7 +641,7 @@ impl ReplicaManager {
             .map(|topic| topic.name.clone())
     }
 
-    /// Whether a partition of a deleted topic, whose name differs only in case, has yet to set its folder aside.
+    /// Whether a partition of a deleted topic, whose name differs only in case, has yet to give up its folder.
     pub(crate) fn has_leaving_twin(&self, of: &TopicPartition) -> bool {
         let hosted = self.partitions();
         let state = self.hosting().state.lock();
@@ -666,7 +655,6 @@ impl ReplicaManager {
             .changing
             .keys()
             .chain(hosted.iter().map(|partition| partition.topic_partition()));
-
         known
             .filter(|other| is_twin(other))
             .any(|twin| state.newest.topic(twin.topic.as_str()).is_none())
@@ -707,20 +695,18 @@ fn next_step(
     hosted: Option<&Arc<Partition>>,
 ) -> Option<Step> {
     if let Some(partition) = change.leaving.take() {
-        // If the partition returns, it begins anew.
+        // If the partition returns, it begins again.
         change.is_new = true;
         change.done = None;
-        return Some(Step::SetAside(partition));
+        return Some(Step::Remove(partition));
     }
 
     let wanted = Placement {
         is_new: change.is_new,
         ..wanted?
     };
-    if change
-        .done
-        .as_ref()
-        .is_some_and(|done| done.is_same_state(&wanted))
+    if let Some(done) = &change.done
+        && done.is_same_state(&wanted)
     {
         return None;
     }
@@ -729,7 +715,8 @@ fn next_step(
         Some(partition) if partition.topic_id() == wanted.topic.id => {
             Some(Step::Follow(Arc::clone(partition), wanted))
         }
-        // Of a deleted topic. The publisher is about to remove it, which begins anew.
+        // The hosted partition belongs to a deleted topic. The publisher is about to remove it, which begins a new
+        // change.
         Some(_) => None,
         None => Some(Step::Open(wanted)),
     }

@@ -1,7 +1,47 @@
-//! Leader and follower state of partitions: append queue, high watermark, waiting fetches, the replica manager.
+//! The replicas that a broker hosts: it leads or follows their partitions, and removes and repairs their records.
 //!
-//! A [`Partition`] is one replica hosted on this broker. The [`ReplicaManager`] holds all of them and follows the
-//! cluster metadata. Nothing in this crate knows about requests or sockets.
+//! A [`Partition`] is one replica on this broker, with its log, its role and the requests that wait for it. The
+//! [`ReplicaManager`] holds all of them, keeps them in step with the cluster's metadata, and runs the background tasks.
+//! Each partition lives in a [`HostedDirectory`], whose own threads do the blocking work, so that a disk that hangs
+//! holds up no other one.
+//!
+//! # The way of a record
+//! 1. The broker queues a validated batch with [`Partition::enqueue_append`], and calls [`Partition::drain_appends`].
+//!    The caller that gets the log's lock writes the batches of all producers at once. No caller waits for that lock.
+//! 2. The append wakes the fetches of the followers ([`FetchWaiter`]). The fetcher of each follower, which reaches the
+//!    leader through [`Peers`], appends the records to its own log and fetches from the new end.
+//! 3. The broker reports that fetch to [`ReplicaManager::on_follower_fetch`]. The [`LeaderState`] notes the position,
+//!    and the high watermark advances to the lowest log end of all replicas that may be in the ISR.
+//! 4. That completes the batch's slot in the [`AppendCompletion`] of a request with `acks=all`, and wakes consumers.
+//!
+//! The leader only proposes changes of the ISR ([`IsrProposal`]), and the controller decides. A waiting request belongs
+//! to one leadership, and fails when that ends, because other records may then take the same offsets.
+//!
+//! # Removal
+//! Records leave a log through one gate. The caller names a reason, which is a [`Removal`]. The gate checks what that
+//! reason permits, decides whether the records are deleted or set aside, and logs what has gone. A removal that its
+//! reason never permits takes the partition offline with all its files. What is set aside stays in a folder beside the
+//! partition's, until its [`SetAsideRetention`] ends, live records need the room, or its topic no longer keeps it.
+//!
+//! # Repair
+//! Checks read the segments in the background, and at once after a failed read. A replica gets its damaged records back
+//! from the other replicas or from the bucket; a compacted log is copied as a whole. What none of them has is named in
+//! a [`DamageReport`], and is given up when an operator decides so ([`Partition::accept_loss`]).
+//!
+//! # What the crate does not do
+//! It opens no socket and handles no client's request: the broker does both. It reaches neither the bucket nor the
+//! source of a mirror: the crates `tiering` and `mirroring` decide when, and call the partition. Outside the gate, no
+//! module may call the methods of a log that remove records.
+//!
+//! # Modules
+//! | Module | Job |
+//! | --- | --- |
+//! | `partition` | one replica: its role, its offsets and its flushes |
+//! | `leading`, `following` | appends, commits and the ISR; the fetchers, truncation and resyncs |
+//! | `removal`, `repair` | the gate, compaction and what is set aside; checks and repairs |
+//! | `replica_manager`, `hosting`, `maintenance` | all partitions; how they follow the metadata; the periodic jobs |
+//! | `directories` | the log directories: their checkpoints, threads and free space, and moves between them |
+//! | `clocks`, `traffic`, `peers` | the comparison of the brokers' clocks; counts and throttles; requests to others |
 
 mod clocks;
 mod directories;

@@ -41,7 +41,7 @@ pub struct MaintenanceIntervals {
     pub producer_id_expiration_check: Duration,
     /// The time after which a disk that finishes no write, or no read, counts as failed (`log.dir.stall.timeout.ms`).
     pub stall_max: Duration,
-    /// What the check of the retention leaves of truncated records.
+    /// What the check of the retention leaves of the records that are set aside.
     pub set_aside_retention: SetAsideRetention,
     /// How often and how fast segments are checked and repaired.
     pub repair: RepairSettings,
@@ -162,7 +162,6 @@ pub(crate) fn start(
                 delay,
                 interval.max(INTERVAL_MIN),
             );
-
             tasks.spawn_on(run, &runtime);
         }
     }
@@ -186,11 +185,11 @@ pub(crate) fn start(
         checking::run_requested(Arc::downgrade(manager), Arc::clone(&repair_limit)),
         &runtime,
     );
-
     tasks.spawn_on(
         mending::run(Arc::downgrade(manager), repair_limit),
         &runtime,
     );
+
     tasks.spawn_on(manager.check_for_stalls(1), &runtime);
 
     let workers = Arc::clone(&manager.environment().workers);
@@ -198,7 +197,6 @@ pub(crate) fn start(
         replace_blocked_fetchers(Arc::downgrade(manager), workers),
         &runtime,
     );
-
     tasks.spawn_on(
         close_failed_directories(Arc::downgrade(manager), failures),
         &runtime,
@@ -223,14 +221,13 @@ async fn run(
 
     while let Some(manager) = manager.upgrade() {
         let directory = &manager.directories()[position];
-
         match job {
             Job::FlushCheck => manager.flush_what_is_due(directory).await,
             Job::Checkpoint(checkpoint) => {
                 manager.write_checkpoint_if_due(directory, checkpoint).await
             }
-            Job::RetentionCheck(truncated) => {
-                manager.delete_old_segments(directory, truncated).await
+            Job::RetentionCheck(set_aside) => {
+                manager.delete_old_segments(directory, set_aside).await
             }
             Job::ProducerIdExpiration => manager.expire_producers(directory).await,
             Job::EarlyProducerExpiration => manager.expire_producers_early(directory).await,
@@ -286,11 +283,10 @@ impl ReplicaManager {
             loop {
                 tokio::time::sleep(interval).await;
 
-                for directory in directories
-                    .upgrade()
-                    .iter()
-                    .flat_map(|directories| directories.iter())
-                {
+                let Some(directories) = directories.upgrade() else {
+                    continue;
+                };
+                for directory in directories.iter() {
                     directory.check_progress(interval, factor * u64::from(STALL_CHECKS));
                 }
             }
@@ -303,10 +299,8 @@ impl ReplicaManager {
         let flush = move || {
             let now_ms = manager.environment().clock.now_ms();
             for partition in manager.partitions_in(&at) {
-                if partition
-                    .with_open_log(|log| log.needs_flush(now_ms))
-                    .unwrap_or(false)
-                {
+                let is_due = partition.with_open_log(|log| log.needs_flush(now_ms));
+                if is_due == Some(true) {
                     // Already reported: a failure has taken the directory offline.
                     let _ = partition.flush_log();
                 }
@@ -319,7 +313,7 @@ impl ReplicaManager {
     async fn delete_old_segments(
         self: &Arc<Self>,
         directory: &Arc<HostedDirectory>,
-        truncated: SetAsideRetention,
+        set_aside: SetAsideRetention,
     ) {
         self.compare_clocks().await;
 
@@ -332,7 +326,7 @@ impl ReplicaManager {
 
             if at.set_aside_bytes() > 0 && at.failure().is_none() {
                 manager.delete_obsolete_copies(&at, &BTreeSet::new());
-                at.delete_set_aside(manager.environment(), truncated, manager.expiry_time_ms());
+                at.delete_set_aside(manager.environment(), set_aside, manager.expiry_time_ms());
             }
         };
 
@@ -363,7 +357,6 @@ impl ReplicaManager {
         };
 
         let now_ms = self.environment().clock.now_ms();
-
         if budget.needs_rounds() {
             let manager = Arc::clone(self);
             let at = Arc::clone(directory);

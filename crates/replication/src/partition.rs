@@ -106,7 +106,7 @@ pub struct LogInUse;
 /// Why a partition no longer serves requests.
 #[derive(Clone, Debug)]
 pub(crate) enum CloseReason {
-    /// The topic was deleted, or the partition moved away. Its files are set aside.
+    /// The topic was deleted, or the partition moved away. Its folder is renamed for its deletion.
     NotHosted,
     /// The disk failed.
     Offline(Arc<str>),
@@ -123,7 +123,7 @@ pub(crate) enum Role {
     Leader(LeaderState),
     /// Replicates the log of another broker.
     Follower(FollowerState),
-    /// Is elected with a log that may be behind, and leads once the bucket has told where the partition ends.
+    /// Is elected with a log that may be behind, and leads once the bucket has shown where the partition ends.
     Restoring(Box<LeaderState>),
 }
 
@@ -156,12 +156,12 @@ pub struct Partition {
     topic_partition: TopicPartition,
     pub(crate) environment: Arc<Environment>,
     directories: Directories,
-    /// The position of the current one. Changes under the log's lock.
+    /// The position of the current log directory. It changes under the log's lock.
     directory_at: AtomicU16,
     config: ArcSwap<TopicConfig>,
     pub(crate) offsets: PartitionOffsets,
     traffic: Arc<TopicTraffic>,
-    /// Use [`Self::lock_log`] to wait for this lock.
+    /// The log. Use [`Self::lock_log`] to wait for this lock.
     pub(crate) log: Mutex<PartitionLog>,
     pub(crate) appends: AppendQueue,
     /// Whether a pool is about to write the queued appends.
@@ -170,7 +170,7 @@ pub struct Partition {
     pub(crate) may_have_refusals: AtomicBool,
     pub(crate) log_changes: LogChanges,
     pub(crate) flushes: Flushes,
-    /// Held while files are synced or a resync writes them, only by threads that may block.
+    /// A lock that is held while files are synced or a resync writes them, only by threads that may block.
     pub(crate) flushing: Mutex<()>,
     pub(crate) role: RwLock<Role>,
     /// Whether the leader has committed records that this follower lacks, according to its last response.
@@ -258,7 +258,7 @@ impl Partition {
         self.traffic.topic_id()
     }
 
-    /// The id of its topic, and its index.
+    /// The id of the partition's topic, and the partition's index.
     #[must_use]
     pub fn key(&self) -> PartitionKey {
         (self.topic_id(), self.index())
@@ -420,7 +420,6 @@ impl Partition {
             };
 
             let mut role = self.role.write();
-
             if self.is_closed() {
                 return;
             }
@@ -446,7 +445,6 @@ impl Partition {
         } else {
             log.reuse_lost_end()
         };
-
         if let Err(error) = noted {
             self.directory().fail(&error);
         }
@@ -464,20 +462,20 @@ impl Partition {
     /// Starts following another broker. If this broker was the leader, notifies everything that waits on the partition.
     pub fn follow(&self, following: FollowedLeader) {
         if self.is_closed() {
-            // As for a leader.
+            // A disk that hangs may keep the log locked for ever.
             return;
         }
 
         let dismissed = {
             // Under the log's lock, so that no append as leader is still running when the role changes.
             let mut log = self.lock_log();
+
             // The leader has what is missing.
             if let Err(error) = log.end_restoring() {
                 self.fail(&error);
             }
 
             let mut role = self.role.write();
-
             if self.is_closed() {
                 return;
             }
@@ -506,7 +504,6 @@ impl Partition {
         let dismissed = {
             // Under the lock, so that a closed partition can never become leader.
             let mut role = self.role.write();
-
             if self.closed.load().is_none() {
                 self.closed.store(Some(Arc::new(reason)));
             }
@@ -514,7 +511,7 @@ impl Partition {
             self.change_role(&mut role, Role::Idle)
         };
 
-        // Also if it did not lead: consumers may wait for a follower.
+        // This is also needed if it did not lead: consumers may wait for a follower.
         self.dismiss(dismissed.unwrap_or_default());
     }
 
@@ -529,10 +526,8 @@ impl Partition {
         let before = before.map(LeaderState::leading_since);
         let after = next.leader().map(LeaderState::leading_since);
 
-        if let Role::Follower(FollowerState {
-            resync: Some(resync),
-            ..
-        }) = std::mem::replace(role, next)
+        if let Role::Follower(former) = std::mem::replace(role, next)
+            && let Some(resync) = former.resync
         {
             self.remove_copy_in_background(resync);
         }
@@ -561,7 +556,7 @@ impl Partition {
         self.wake_watchers();
     }
 
-    /// Whether it no longer serves requests, for good.
+    /// Whether the partition no longer serves requests, for good.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.closed.load().is_some()
@@ -577,7 +572,7 @@ impl Partition {
     /// Handles an error of the log. If the disk fails, the whole directory goes offline; if a file is missing or
     /// damaged, only this partition does.
     pub(crate) fn fail(&self, error: &io::Error) {
-        // The files of a partition that was set aside may be gone.
+        // The files of a partition that is no longer hosted may be gone.
         if matches!(self.closed.load().as_deref(), Some(CloseReason::NotHosted)) {
             return;
         }
@@ -638,11 +633,10 @@ impl Partition {
     #[must_use]
     pub fn is_high_watermark_behind(&self, leader_epoch: LeaderEpoch) -> bool {
         let logged = || {
-            Some(
-                self.reader()
-                    .end_offset_for_epoch(LeaderEpoch(leader_epoch.0 - 1))?
-                    .1,
-            )
+            let (_, end) = self
+                .reader()
+                .end_offset_for_epoch(LeaderEpoch(leader_epoch.0 - 1))?;
+            Some(end)
         };
 
         self.mirror_epoch_start()
@@ -688,9 +682,8 @@ impl Partition {
             leader.set_min_insync_replicas(config.min_insync_replicas);
         }
 
-        if self.config.swap(Arc::clone(&config)).remote_storage_enable
-            != config.remote_storage_enable
-        {
+        let was_tiered = self.config.swap(Arc::clone(&config)).remote_storage_enable;
+        if was_tiered != config.remote_storage_enable {
             // A follower now reports another start.
             self.mark();
         }
@@ -705,6 +698,7 @@ impl Partition {
     /// Returns the disk's error; the log must then be recovered at the next start.
     pub(crate) fn close_log(&self) -> io::Result<()> {
         self.close(CloseReason::Stopped);
+
         let operation = self.directory().operation();
         let _flushing = self.flushing.lock();
         self.lock_log().close_reporting(|| operation.advance())
@@ -737,6 +731,7 @@ impl Partition {
         if let Some(reason) = self.directory().failure() {
             return Err(PartitionError::Offline(Arc::clone(reason)));
         }
+
         self.with_open_log(|log| log.producers())
             .ok_or_else(|| self.why_not_leading())
     }
@@ -767,7 +762,8 @@ impl Partition {
         &self,
         producer_id: ProducerId,
     ) -> Result<Option<ProducerEpoch>, LogInUse> {
-        Ok(LockedLog::new(self, self.log.try_lock().ok_or(LogInUse)?).producer_epoch(producer_id))
+        let log = LockedLog::new(self, self.log.try_lock().ok_or(LogInUse)?);
+        Ok(log.producer_epoch(producer_id))
     }
 
     /// See [`PartitionLog::producer_epoch`]. Blocks.
@@ -792,6 +788,7 @@ impl Partition {
         at_least_one_batch: bool,
     ) -> Result<LogSlice, PartitionError> {
         self.check_leadership(current_leader_epoch)?;
+
         let end = self.high_watermark();
         let read = self
             .reader()

@@ -59,7 +59,7 @@ pub enum Removal<'a> {
         /// The new log start offset.
         start: Offset,
     },
-    /// The log of a new leader begins behind segments of this one. That leader may have lost them.
+    /// The log of a new leader begins after segments of this one. That leader may have lost them.
     NewLeaderStart {
         /// The new log start offset.
         start: Offset,
@@ -69,7 +69,7 @@ pub enum Removal<'a> {
         /// The first offset at which the logs may differ.
         end: Offset,
     },
-    /// The leader's log begins at or behind the end of this one.
+    /// The leader's log begins at or after the end of this one.
     BehindLeader {
         /// Where the empty log continues.
         start: Offset,
@@ -84,9 +84,9 @@ pub enum Removal<'a> {
         /// Where the backup begins.
         start: Offset,
     },
-    /// A follower has copied its leader's log anew. The copy must be closed.
+    /// A follower has copied its leader's log again. The copy must be closed.
     Resync(Box<PartitionLog>),
-    /// A segment was written anew without its corrupt bytes, and with the records that other replicas have provided.
+    /// A segment was written again without its corrupt bytes, and with the records that other replicas have provided.
     Repair(Box<RepairedSegment>),
     /// The source of a mirror has raised its log start offset.
     SourceStart {
@@ -111,7 +111,7 @@ pub enum Removal<'a> {
 }
 
 impl Removal<'_> {
-    /// The word for it in the node's log and in the manual.
+    /// The word for the removal in the node's log and in the manual.
     #[must_use]
     pub fn reason(&self) -> &'static str {
         match self {
@@ -152,7 +152,7 @@ pub enum RemovalError {
 
 /// The error of a change that may have stopped halfway. The partition must not continue before its log is reopened,
 /// even if the disk was only full.
-pub(crate) fn halfway(error: io::Error) -> io::Error {
+pub(crate) fn partial_change(error: io::Error) -> io::Error {
     if Fault::of(&error) == Fault::Shortage {
         io::Error::new(io::ErrorKind::InvalidData, error)
     } else {
@@ -179,10 +179,11 @@ impl LockedLog<'_> {
 
         let report = Report::begin(partition, &removal);
         let before = partition.offsets.current();
+
         let operation = partition.directory().operation();
         let mut remover = Remover::new(partition, disposal);
         let applied = remover.apply(self, removal);
-        let kept = remover.finish();
+        let set_aside = remover.finish();
         drop(operation);
 
         if let Err(RemovalError::Storage(error)) = &applied {
@@ -197,7 +198,7 @@ impl LockedLog<'_> {
             self.note_gone_back();
         }
 
-        report.end(applied.is_ok(), kept);
+        report.end(applied.is_ok(), set_aside);
 
         if self.take_rolled() {
             partition.flush_in_background();
@@ -211,13 +212,12 @@ impl Partition {
     /// Removes the records that `choose` names while the log is locked, if any. Blocks.
     ///
     /// # Errors
-    /// If the partition is offline now. A removal that is outdated is no error: its caller decides anew later.
+    /// If the partition is offline now. A removal that is outdated is no error: its caller decides again later.
     pub fn remove_records<'a>(
         &self,
         choose: impl FnOnce() -> Option<Removal<'a>>,
     ) -> Result<(), PartitionError> {
         let mut log = self.lock_log();
-
         if self.is_closed() {
             return Err(self.why_not_leading());
         }
@@ -258,6 +258,7 @@ impl Partition {
             // A broker that no longer has a bucket has no other task that would do this.
             let _ = self.remove_records(|| Some(Removal::RemoteStorageDisabled));
         }
+
         let _ = self.remove_records(|| Some(Removal::Retention));
     }
 }

@@ -29,7 +29,7 @@ use crate::traffic::rate_limit::RateLimit;
 
 /// The bytes that a check or a repair passes between two looks at its rate.
 const STEP_BYTES: u64 = 1024 * 1024;
-/// Their rates are averages over this time.
+/// The time over which the rates of checks and repairs are averages.
 const RATE_WINDOW: Duration = Duration::from_millis(300);
 
 /// The configuration of checks and repairs.
@@ -182,12 +182,10 @@ impl Partition {
             .collect()
     }
 
-    /// The limit for copying this replica anew, if that is a repair.
+    /// The limit for copying this replica again, if that is a repair.
     fn resync_limit(&self) -> Option<&Arc<RateLimit>> {
-        self.repairs()
-            .limit
-            .get()
-            .filter(|_| self.reader().has_unreadable_records())
+        let limit = self.repairs().limit.get()?;
+        self.reader().has_unreadable_records().then_some(limit)
     }
 
     /// Counts the bytes of a resync, if it is a repair.

@@ -46,7 +46,7 @@ pub type ResolveTopicConfig = dyn Fn(&BTreeMap<String, String>) -> TopicConfig +
 pub type IsCordoned = dyn Fn(&Path) -> bool + Send + Sync;
 
 /// The delay before work is repeated that failed for lack of open files or memory.
-pub(crate) const SHORTAGE_PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const SHORTAGE_DELAY: Duration = Duration::from_millis(100);
 
 /// Everything that the replica manager needs from the node.
 pub struct ReplicaManagerOptions {
@@ -62,7 +62,7 @@ pub struct ReplicaManagerOptions {
     pub reserve_bytes_max: u64,
     /// Resolves a topic's configuration from its overrides and the broker's defaults.
     pub resolve_topic_config: Box<ResolveTopicConfig>,
-    /// Whether a log directory accepts no new partitions. Called anew for each decision.
+    /// Whether a log directory accepts no new partitions. Called again for each decision.
     pub is_cordoned: Box<IsCordoned>,
     /// `producer.id.expiration.ms`
     pub producer_id_expiration_ms: i64,
@@ -89,11 +89,11 @@ pub struct ReplicaManagerOptions {
 /// A log directory that could not be opened.
 #[derive(Clone, Debug)]
 pub struct UnopenedDirectory {
-    /// Its position among all configured directories.
+    /// The directory's position among all configured directories.
     pub position: usize,
     /// The path as configured.
     pub path: PathBuf,
-    /// Why it could not be opened.
+    /// Why the directory could not be opened.
     pub reason: Arc<str>,
 }
 
@@ -203,7 +203,7 @@ pub struct ReplicaManager {
     peers: Arc<dyn Peers>,
     /// Whether the broker's defaults for topics have changed since the last change of the metadata.
     has_other_defaults: AtomicBool,
-    /// Locked so that a partition is never assigned twice at a time.
+    /// The fetchers, which are locked so that a partition is never assigned twice at a time.
     fetchers: Mutex<ReplicaFetchers>,
     leader_throttle: Arc<Throttle>,
     follower_throttle: Arc<Throttle>,
@@ -248,14 +248,15 @@ impl ReplicaManager {
                 &*environment.offload,
             )
         };
-
         let directories: Directories =
             Arc::new(options.directories.into_iter().map(host).collect());
+
         let offload = Arc::clone(&environment.offload);
         let peers = options.peers;
         let throttle = |end| Arc::new(Throttle::new(end, options.node_id, options.throttle_window));
         let leader_throttle = throttle(ThrottleSide::Leader);
         let follower_throttle = throttle(ThrottleSide::Follower);
+
         let manager = Arc::new(Self {
             node_id: options.node_id,
             fetchers: Mutex::new(ReplicaFetchers::new(
@@ -298,6 +299,7 @@ impl ReplicaManager {
             maintenance: Mutex::new(None),
         });
 
+        // Nothing on the disks changes before all folders are explained.
         let FoundFolders {
             strays,
             deleted_topics,
@@ -312,13 +314,13 @@ impl ReplicaManager {
                 .map(|(_, topic_partition)| topic_partition.clone())
                 .collect(),
         );
-
-        manager.set_strays_aside(strays).await?;
+        manager.rename_strays(strays).await?;
 
         let interrupted = manager.finish_interrupted_moves(replaced, image).await?;
         manager.host_all(image).await?;
         manager.vouch_for_segments();
         manager.replace_stale_checkpoints().await;
+
         manager.sign_folders_in_background(&unsigned, image.metadata_offset());
         manager.remove_leftovers_in_background();
         manager.delete_copies_in_background(deleted_topics);
@@ -461,11 +463,10 @@ impl ReplicaManager {
 
     /// Applies a new `producer.id.expiration.ms` to all partitions, in the background.
     pub fn set_producer_id_expiration(self: &Arc<Self>, milliseconds: i64) {
-        if self
+        let before = self
             .producer_id_expiration_ms
-            .swap(milliseconds, Ordering::Relaxed)
-            == milliseconds
-        {
+            .swap(milliseconds, Ordering::Relaxed);
+        if before == milliseconds {
             return;
         }
 

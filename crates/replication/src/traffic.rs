@@ -80,10 +80,9 @@ impl TrafficTotals {
     }
 
     fn add(&mut self, other: &Self) {
-        self.0
-            .iter_mut()
-            .zip(other.0)
-            .for_each(|(sum, amount)| *sum += amount);
+        for (sum, amount) in self.0.iter_mut().zip(other.0) {
+            *sum += amount;
+        }
     }
 }
 
@@ -122,7 +121,7 @@ impl Traffic {
         let mut topics = self.0.lock();
         let Topics { hosted, gone } = &mut *topics;
 
-        // Partitions get their counts under the same lock, so that nobody can add to counts that are removed here.
+        // Partitions get their counts under the same lock, so that nothing can add to counts that are removed here.
         hosted.retain(|_, (_, traffic)| {
             let is_hosted = Arc::strong_count(traffic) > 1;
             if !is_hosted {

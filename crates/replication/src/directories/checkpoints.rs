@@ -66,8 +66,8 @@ impl ReplicaManager {
     }
 
     /// Rewrites checkpoints with offsets beyond the current logs. Such entries belong to logs that were set aside, and
-    /// must not apply to later partitions with the same names. Those that an Apache Kafka has emptied are restored
-    /// first.
+    /// must not apply to later partitions with the same names. Checkpoints that an Apache Kafka has emptied are
+    /// restored first.
     pub(crate) async fn replace_stale_checkpoints(self: &Arc<Self>) {
         let manager = Arc::clone(self);
         let replace = move || {
@@ -129,6 +129,7 @@ impl ReplicaManager {
         } else {
             self.moves().arriving_in(directory)
         };
+
         let hosted = self.partitions_in(directory);
         let entry = |partition: &Arc<Partition>| {
             Some((partition.topic_partition().clone(), offset(partition)?))
@@ -165,10 +166,8 @@ impl ReplicaManager {
     }
 
     async fn close_directories(self: &Arc<Self>, broker_epoch: i64) {
-        if tokio::time::timeout(self.stall_max(), self.moves().stop())
-            .await
-            .is_err()
-        {
+        let stopped = tokio::time::timeout(self.stall_max(), self.moves().stop()).await;
+        if stopped.is_err() {
             tracing::warn!(
                 "a replica on its way to another log directory waits for a disk; shutting down anyway"
             );
@@ -183,7 +182,6 @@ impl ReplicaManager {
                 async move { manager.close_directory(&directory, broker_epoch).await }
             })
             .collect();
-
         futures_util::future::join_all(closing).await;
     }
 
@@ -205,7 +203,7 @@ impl ReplicaManager {
                 let close = move || {
                     chunk
                         .iter()
-                        .filter(|partition| close_or_tell(partition).is_err())
+                        .filter(|partition| close_or_report(partition).is_err())
                         .count()
                 };
 
@@ -214,8 +212,8 @@ impl ReplicaManager {
             .collect();
 
         let unclosed: usize = futures_util::future::join_all(jobs).await.into_iter().sum();
-        let path = directory.log_directory().path().display().to_string();
 
+        let path = directory.log_directory().path().display().to_string();
         if unclosed > 0 || directory.failure().is_some() {
             tracing::warn!(
                 directory = path,
@@ -240,7 +238,7 @@ impl ReplicaManager {
     }
 }
 
-fn close_or_tell(partition: &Partition) -> io::Result<()> {
+fn close_or_report(partition: &Partition) -> io::Result<()> {
     if partition.directory().failure().is_some() {
         // The directory will not be marked as cleanly shut down anyway.
         return Ok(());

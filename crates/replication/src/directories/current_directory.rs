@@ -43,6 +43,7 @@ pub(crate) fn other_with<'a>(
     if path.starts_with(current.path()) {
         return None;
     }
+
     all.iter()
         .find(|directory| path.starts_with(directory.path()))
 }

@@ -13,7 +13,7 @@ use crate::directories::hosted_directory::HostedDirectory;
 use crate::partition::Partition;
 use crate::replica_manager::{ReplicaManager, UnopenedDirectory};
 
-/// How long a disk may take to tell its free space.
+/// How long a disk may take to report its free space.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 /// One log directory.
@@ -30,11 +30,11 @@ pub struct DirectoryDescription {
 /// The content of a log directory that is online.
 #[derive(Clone, Debug)]
 pub struct DirectoryContent {
-    /// The size and free space of its file system.
+    /// The size and free space of the directory's file system.
     pub space: DirectorySpace,
-    /// The size of what it has set aside, and gives up for a move.
+    /// The size of what the directory has set aside, and gives up for a move.
     pub disposable_bytes: u64,
-    /// Ordered by topic and partition.
+    /// The replicas, ordered by topic and partition.
     pub replicas: Vec<ReplicaDescription>,
 }
 
@@ -44,7 +44,7 @@ pub enum DescribeDirectoryError {
     /// The directory has failed or could not be opened, for this reason.
     #[error("{0}")]
     Offline(Arc<str>),
-    /// The disk has not told its free space in time.
+    /// The disk has not reported its free space in time.
     #[error("the disk does not answer")]
     NoAnswer,
     /// The free space cannot be read.
@@ -79,7 +79,7 @@ impl DirectoryError {
 pub struct ReplicaDescription {
     /// The partition.
     pub topic_partition: TopicPartition,
-    /// The size of all its segments, in bytes.
+    /// The size of all the replica's segments, in bytes.
     pub size_bytes: u64,
     /// The number of committed records that the replica lacks, or of all records if it is a future replica.
     pub offset_lag: i64,
@@ -93,6 +93,7 @@ impl ReplicaManager {
         let contents = self
             .ask_directories(Some(ANSWER_MAX), Self::content_of)
             .await;
+
         let mut described: Vec<_> = self
             .directories()
             .iter()
@@ -143,7 +144,6 @@ impl ReplicaManager {
         // A failure to read the free space does not take the directory offline: the next write will show whether the
         // disk works.
         let space = space.map_err(|error| DescribeDirectoryError::Space(Arc::new(error)));
-
         if let Some(reason) = directory.failure() {
             return Err(DescribeDirectoryError::Offline(Arc::clone(reason)));
         }
@@ -181,11 +181,12 @@ impl ReplicaManager {
     /// See [`DirectoryError`].
     pub fn directory_at(&self, path: &str) -> Result<&Arc<HostedDirectory>, DirectoryError> {
         let is_it = |known: &Path| self.absolute(known).to_str() == Some(path);
-        match self
+        let found = self
             .directories()
             .iter()
-            .find(|directory| is_it(directory.path()))
-        {
+            .find(|directory| is_it(directory.path()));
+
+        match found {
             Some(directory) if directory.failure().is_some() => Err(DirectoryError::Offline),
             Some(directory) => Ok(directory),
             None if self

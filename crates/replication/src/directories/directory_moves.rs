@@ -4,7 +4,7 @@
 //!    served from the source.
 //! 2. Once the copy is nearly complete, it is made durable, and the partition's offsets are added to the checkpoints of
 //!    the target.
-//! 3. While the log is locked, the last records are copied, the old folder is set aside (`-delete`, with the same
+//! 3. While the log is locked, the last records are copied, the old folder is renamed (`-delete`, with the same
 //!    digits), the new one gets the partition's name, and the log continues there. Only names change, so this takes
 //!    less than a millisecond.
 //! 4. No flush of the partition ends before these names are durable. So if a power failure brings back the old folder,
@@ -12,10 +12,10 @@
 //!
 //! A start after a crash therefore finds a complete log: under the partition's name, or, if the crash came between the
 //! two renamings, in the `-future` folder whose digits match those of a `-delete` folder. Moves that were interrupted
-//! earlier begin anew.
+//! earlier begin again.
 //!
 //! The controller learns of the new directory after the move. `partition.move` in the old folder tells a start that
-//! comes before, and lacks the new directory, that the log is there and must not be created anew.
+//! comes before, and lacks the new directory, that the log is there and must not be created again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -37,15 +37,16 @@ use crate::directories::directory_description::ReplicaDescription;
 use crate::directories::hosted_directory::{Checkpoint, HostedDirectory};
 use crate::partition::Partition;
 use crate::removal::folders::{FolderError, FolderRemoval, RemovedFolder};
-use crate::removal::halfway;
-use crate::replica_manager::{ReplicaManager, SHORTAGE_PAUSE, StartError};
+use crate::removal::partial_change;
+use crate::replica_manager::{ReplicaManager, SHORTAGE_DELAY, StartError};
 use crate::traffic::rate_limit::RateLimit;
 
 /// How much is copied at a time.
 const STEP_BYTES: usize = 4 * 1024 * 1024;
 /// How much may be copied while the log is locked.
 const LOCKED_BYTES_MAX: u64 = 256 * 1024;
-/// The same after [`PATIENCE`] attempts: the log grows or rolls too fast for a short pause.
+/// How much may be copied under the lock after [`PATIENCE`] attempts: the log grows or rolls too fast for a short
+/// pause.
 const LOCKED_BYTES_MAX_IN_HASTE: u64 = 16 * 1024 * 1024;
 /// The number of attempts to end a move with a short pause.
 const PATIENCE: u32 = 20;
@@ -53,7 +54,7 @@ const PATIENCE: u32 = 20;
 const THROTTLE_CHECK: Duration = Duration::from_secs(1);
 /// How many moves are requested at a time before other tasks on the thread run.
 const REPLICAS_AT_ONCE: usize = 64;
-/// The old folder is kept for at least this long, so that the controller has learned of the new one.
+/// The shortest time for which the old folder is kept, so that the controller has learned of the new one.
 const OLD_FOLDER_KEPT_MS: i64 = 30_000;
 
 type Key = (TopicId, PartitionIndex);
@@ -86,7 +87,7 @@ enum Switch {
 pub(crate) struct ReplacedFolder {
     directory: Arc<HostedDirectory>,
     topic_partition: TopicPartition,
-    /// The other one, whose log reaches at least as far.
+    /// The other folder, whose log reaches at least as far.
     successor: PathBuf,
 }
 
@@ -106,9 +107,9 @@ enum Phase {
 struct Move {
     partition: Arc<Partition>,
     target: Arc<HostedDirectory>,
-    /// In the names of the folders.
+    /// The digits in the names of the folders.
     unique: String,
-    /// Never locked while the disk works.
+    /// The phase of the move. It is never locked while the disk works.
     phase: Mutex<Phase>,
     cancelled: Notify,
     /// Whether the checkpoints of the target contain the partition.
@@ -177,7 +178,7 @@ enum NextStep {
 
 /// The moves of a broker.
 pub(crate) struct DirectoryMoves {
-    /// A move waits for two disks, so no other work may wait for it.
+    /// The threads of the moves. A move waits for two disks, so no other work may wait for it.
     pool: Arc<dyn Offload>,
     /// `replica.alter.log.dirs.io.max.bytes.per.second`
     pub(crate) limit: RateLimit,
@@ -211,14 +212,14 @@ impl DirectoryMoves {
         }
     }
 
-    /// Ends all moves. Interrupted ones begin anew at the next start.
+    /// Ends all moves. Interrupted ones begin again at the next start.
     pub(crate) async fn stop(&self) {
         {
             let running = self.running.lock();
             self.is_stopped.store(true, Ordering::Relaxed);
-            running.values().for_each(|it| {
+            for it in running.values() {
                 it.cancel();
-            });
+            }
         }
 
         let mut tasks = std::mem::take(&mut *self.tasks.lock());
@@ -286,9 +287,9 @@ impl ReplicaManager {
         moves: Vec<(Arc<Partition>, Arc<HostedDirectory>)>,
     ) {
         for moves in moves.chunks(REPLICAS_AT_ONCE) {
-            moves
-                .iter()
-                .for_each(|(partition, target)| self.move_replica(partition, target));
+            for (partition, target) in moves {
+                self.move_replica(partition, target);
+            }
             tokio::task::yield_now().await;
         }
     }
@@ -296,14 +297,13 @@ impl ReplicaManager {
     fn move_replica(self: &Arc<Self>, partition: &Arc<Partition>, target: &Arc<HostedDirectory>) {
         let moves = self.moves();
         let mut running = moves.running.lock();
-
         if moves.is_stopped.load(Ordering::Relaxed) {
             return;
         }
 
         let key = (partition.topic_id(), partition.index());
-        let mut stays = true;
 
+        let mut stays = true;
         if let Some(before) = running.get(&key).filter(|before| !before.is_over()) {
             if Arc::ptr_eq(&before.target, target) {
                 return;
@@ -327,12 +327,10 @@ impl ReplicaManager {
             copied_bytes: AtomicU64::new(0),
             copied_end: AtomicI64::new(partition.reader().first_base_offset().0),
         });
-
         running.insert(key, Arc::clone(&started));
 
         let mut tasks = moves.tasks.lock();
         while tasks.try_join_next().is_some() {}
-
         let run = run(Arc::downgrade(self), Arc::clone(&moves.slots), started);
         tasks.spawn_on(run, &self.environment().control_runtime);
     }
@@ -393,12 +391,17 @@ impl ReplicaManager {
             // An earlier move was about to end when this one replaced it, and has failed.
             return Ok(NextStep::Done);
         }
-
         if it.target.is_almost_full() {
             return Ok(NextStep::Wait);
         }
 
         let step = self.try_to_advance(it, copy, &source, attempts);
+        let is_unchanged = || {
+            let has_changed = it
+                .partition
+                .with_open_log(|log| log.has_changed_since(&source));
+            has_changed == Some(false)
+        };
         match step {
             Err(MoveError::Source(error) | MoveError::Target(error))
                 if Fault::of(&error) == Fault::Shortage =>
@@ -406,12 +409,7 @@ impl ReplicaManager {
                 Ok(NextStep::Wait)
             }
             // The segment was replaced or truncated meanwhile.
-            Err(MoveError::Source(_))
-                if it
-                    .partition
-                    .with_open_log(|log| log.has_changed_since(&source))
-                    != Some(false) =>
-            {
+            Err(MoveError::Source(_)) if !is_unchanged() => {
                 Ok(NextStep::Continue { copied_bytes: 0 })
             }
             other => other,
@@ -440,14 +438,15 @@ impl ReplicaManager {
             .get()
             .and_then(|limit| usize::try_from(limit).ok());
         let step_bytes = limit.map_or(STEP_BYTES, |limit| limit.clamp(1, STEP_BYTES));
+
         let operation = it.target.operation();
         let progress = copy.advance(source, step_bytes)?;
         drop(operation);
         it.note(&progress);
 
-        if progress.missing_bytes == 0
-            || (progress.missing_bytes <= LOCKED_BYTES_MAX && *attempts > 0)
-        {
+        let is_nearly_complete = progress.missing_bytes == 0
+            || (progress.missing_bytes <= LOCKED_BYTES_MAX && *attempts > 0);
+        if is_nearly_complete {
             *attempts += 1;
             if let Switch::Done = self.try_to_switch(it, copy, source, *attempts > PATIENCE)? {
                 return Ok(NextStep::Done);
@@ -499,6 +498,7 @@ impl ReplicaManager {
         let Move {
             partition, target, ..
         } = it;
+
         copy.prepare(source)?;
 
         let from = Arc::clone(partition.directory());
@@ -511,13 +511,11 @@ impl ReplicaManager {
         }
 
         it.is_arriving.store(true, Ordering::Relaxed);
-
         for checkpoint in Checkpoint::ALL {
             self.write_checkpoint(target, checkpoint)
                 .map_err(MoveError::Target)?;
         }
-
-        // Held until the new names are durable.
+        // The lock is held until the new names are durable.
         let flushing = partition.flushing.lock();
 
         // If the target hangs now, the partition does, too, until the target counts as failed.
@@ -532,18 +530,17 @@ impl ReplicaManager {
             }
         }
 
-        if from.failure().is_none()
-            && let Err(error) = MoveRecord::remove(
-                disk,
-                &target
-                    .log_directory()
-                    .partition_path(partition.topic_partition()),
-            )
-        {
-            tracing::debug!(%error, "cannot remove the record of a move; it does no harm");
+        if from.failure().is_none() {
+            let new_folder = target
+                .log_directory()
+                .partition_path(partition.topic_partition());
+            if let Err(error) = MoveRecord::remove(disk, &new_folder) {
+                tracing::debug!(%error, "cannot remove the record of a move; it does no harm");
+            }
         }
 
-        drop((operation, flushing));
+        drop(operation);
+        drop(flushing);
 
         // Already reported: a failure has taken the directory offline.
         let _ = partition.flush_log();
@@ -553,7 +550,6 @@ impl ReplicaManager {
                 let _ = self.write_checkpoint(&from, checkpoint);
             }
         }
-
         if target.failure().is_none() {
             let _ = self.write_checkpoint(target, Checkpoint::CleanedEnds);
         }
@@ -591,24 +587,19 @@ impl ReplicaManager {
         let source = partition
             .with_open_log(|log| log.copy_source(now_ms))
             .ok_or(MoveError::Stopped)?;
-        it.note(&copy.advance(
-            &source,
-            usize::try_from(LOCKED_BYTES_MAX_IN_HASTE).expect("it fits"),
-        )?);
+        let bytes_max = usize::try_from(LOCKED_BYTES_MAX_IN_HASTE).expect("it fits");
+        let progress = copy.advance(&source, bytes_max)?;
+        it.note(&progress);
 
         let mut log = partition.lock_log();
         let locked = Instant::now();
-
         if partition.is_closed() {
             return Err(MoveError::Stopped);
         }
 
         if is_in_haste {
             let source = log.copy_source(now_ms);
-            copy.advance(
-                &source,
-                usize::try_from(LOCKED_BYTES_MAX_IN_HASTE).expect("it fits"),
-            )?;
+            copy.advance(&source, bytes_max)?;
             copy.prepare(&source)?;
         }
 
@@ -621,13 +612,12 @@ impl ReplicaManager {
             if *phase != Phase::Copying {
                 return Err(MoveError::Stopped);
             }
-
             *phase = Phase::Switching {
                 is_cancelled: false,
             };
         }
 
-        let (aside, folder) = self
+        let (old_folder, folder) = self
             .rename_folders(it, copy)
             .inspect_err(|_| it.end_switch(false))?;
         log.continue_in(copy, folder);
@@ -635,7 +625,7 @@ impl ReplicaManager {
 
         // Only now, so that at any time one of the two directories has the partition in its checkpoints.
         it.end_switch(true);
-        Ok(Some((aside, locked.elapsed())))
+        Ok(Some((old_folder, locked.elapsed())))
     }
 
     /// Cleans up after a move, and takes a directory offline whose disk has failed. Blocks.
@@ -664,7 +654,6 @@ impl ReplicaManager {
         let topic_partition = it.partition.topic_partition();
         let from = it.partition.directory().path().display();
         let to = it.target.path().display();
-
         match &error {
             MoveError::Stopped => {
                 tracing::info!(%topic_partition, %to, "stopped the move of a replica")
@@ -694,11 +683,8 @@ impl ReplicaManager {
             return;
         }
 
-        match self.remove_folder(
-            &it.target,
-            topic_partition,
-            FolderRemoval::AbandonedMove { unique: &it.unique },
-        ) {
+        let removal = FolderRemoval::AbandonedMove { unique: &it.unique };
+        match self.remove_folder(&it.target, topic_partition, removal) {
             Ok(folder) => self.delete_folders_later(&it.target, vec![folder], 0),
             Err(FolderError::Storage(error)) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => {
@@ -707,7 +693,8 @@ impl ReplicaManager {
         }
     }
 
-    /// Gives the copy the partition's name, and sets the old folder aside. Returns the old folder and the new one.
+    /// Renames the old folder for its deletion, and gives the copy the partition's name. Returns the old folder and the
+    /// new one.
     fn rename_folders(
         &self,
         it: &Move,
@@ -728,6 +715,7 @@ impl ReplicaManager {
             Err(FolderError::Storage(error)) => return Err(MoveError::Source(error)),
             Err(refusal) => return Err(MoveError::Target(refusal.into())),
         };
+
         let error = match target.log_directory().adopt(copy.path(), topic_partition) {
             Ok(new_folder) => return Ok((old_folder, new_folder)),
             Err(error) => error,
@@ -736,7 +724,7 @@ impl ReplicaManager {
         if let RemovedFolder::Renamed(path) = &old_folder
             && let Err(source_error) = source.log_directory().adopt(path, topic_partition)
         {
-            partition.fail(&halfway(source_error));
+            partition.fail(&partial_change(source_error));
             return Err(MoveError::Stranded(error));
         }
 
@@ -756,9 +744,9 @@ impl ReplicaManager {
         for (source, target) in [(a, b), (b, a)] {
             let folder = target.log_directory().partition_path(topic_partition);
             let record = MoveRecord::read(&*self.environment().disk, &folder)?;
-            if record
-                .is_some_and(|record| (record.source, record.target) == (source.id(), target.id()))
-            {
+            let is_this_move = record
+                .is_some_and(|record| (record.source, record.target) == (source.id(), target.id()));
+            if is_this_move {
                 let reach =
                     |directory: &HostedDirectory| directory.log_directory().reach(topic_partition);
                 let (replaced, kept) = if reach(source)? > reach(target)? {
@@ -766,6 +754,7 @@ impl ReplicaManager {
                 } else {
                     (source, target)
                 };
+
                 return Ok(Some(ReplacedFolder {
                     directory: Arc::clone(replaced),
                     topic_partition: topic_partition.clone(),
@@ -778,7 +767,7 @@ impl ReplicaManager {
     }
 
     /// Completes the moves that a crash has interrupted at their end, and removes the copies of the others. Returns
-    /// these, to be repeated.
+    /// the other moves, which are to be repeated.
     ///
     /// # Errors
     /// The disk's error.
@@ -811,9 +800,9 @@ impl ReplicaManager {
                     .log_directory()
                     .folders_with_suffix("future")
                     .map_err(storage)?;
+
                 for folder in &folders {
                     let topic_partition = &folder.partition;
-
                     if manager.is_only_log(folder, &image).map_err(storage)? {
                         tracing::info!(%topic_partition, path = %directory.path().display(), "completing a move");
                         directory
@@ -841,8 +830,8 @@ impl ReplicaManager {
         self.environment().offload.run(finish).await
     }
 
-    /// Whether a `-future` folder holds the log of a partition that this broker hosts, because the old folder was set
-    /// aside.
+    /// Whether a `-future` folder holds the log of a partition that this broker hosts, because the old folder was
+    /// renamed for its deletion.
     fn is_only_log(&self, folder: &SuffixedFolder, image: &Image) -> io::Result<bool> {
         let topic_partition = &folder.partition;
         let Some(record) = MoveRecord::read(&*self.environment().disk, &folder.path)? else {
@@ -857,32 +846,31 @@ impl ReplicaManager {
             return Ok(false);
         }
 
-        let mut is_set_aside = false;
+        let mut is_old_folder_renamed = false;
         for directory in self.directories() {
             let log_directory = directory.log_directory();
             if log_directory.has_partition(topic_partition)? {
                 return Ok(false);
             }
 
-            let aside = log_directory.folders_with_suffix("delete")?;
-            is_set_aside |= aside
+            let renamed = log_directory.folders_with_suffix("delete")?;
+            is_old_folder_renamed |= renamed
                 .iter()
                 .any(|it| it.partition == *topic_partition && it.unique == folder.unique);
         }
 
-        Ok(is_set_aside)
+        Ok(is_old_folder_renamed)
     }
 
-    /// Begins moves anew that were interrupted by the end of the process.
+    /// Restarts the moves that were interrupted by the end of the process.
     pub(crate) fn repeat_moves(
         self: &Arc<Self>,
         interrupted: Vec<(TopicPartition, Arc<HostedDirectory>)>,
     ) {
         for (topic_partition, target) in interrupted {
             let topic = self.topic(topic_partition.topic.as_str());
-            if let Some(partition) = topic
-                .as_ref()
-                .and_then(|topic| topic.partition(topic_partition.partition))
+            if let Some(topic) = &topic
+                && let Some(partition) = topic.partition(topic_partition.partition)
             {
                 self.move_replica(partition, &target);
             }
@@ -947,6 +935,7 @@ async fn run(manager: Weak<ReplicaManager>, slots: Arc<Semaphore>, it: Arc<Move>
         slot = slots.acquire_owned() => Some(slot.expect("never closed")),
         () = it.cancelled.notified() => None,
     };
+
     let mut copy = None;
     let mut attempts = 0;
     let ended = loop {
@@ -958,7 +947,7 @@ async fn run(manager: Weak<ReplicaManager>, slots: Arc<Semaphore>, it: Arc<Move>
         }
 
         let blocked_until = manager.moves().limit.blocked_until();
-        let pause = if let Some(until) = blocked_until {
+        let resume_at = if let Some(until) = blocked_until {
             until.min(Instant::now() + THROTTLE_CHECK)
         } else {
             let step = {
@@ -972,25 +961,26 @@ async fn run(manager: Weak<ReplicaManager>, slots: Arc<Semaphore>, it: Arc<Move>
 
             let next;
             (copy, attempts, next) = manager.moves().pool.run(step).await;
-
             match next {
                 Ok(NextStep::Continue { copied_bytes }) => {
                     manager.moves().limit.record(copied_bytes);
                     continue;
                 }
-                Ok(NextStep::Wait) => Instant::now() + SHORTAGE_PAUSE,
+                Ok(NextStep::Wait) => Instant::now() + SHORTAGE_DELAY,
                 Ok(NextStep::Done) => break Ok(()),
                 Err(error) => break Err(error),
             }
         };
-        drop(manager);
 
+        drop(manager);
         tokio::select! {
-            () = tokio::time::sleep_until(pause) => {}
+            () = tokio::time::sleep_until(resume_at) => {}
             () = it.cancelled.notified() => {}
         }
     };
-    drop((slot, copy));
+
+    drop(slot);
+    drop(copy);
 
     if let Some(manager) = manager.upgrade() {
         let end = {

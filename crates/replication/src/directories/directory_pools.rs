@@ -15,7 +15,7 @@ use crate::replica_manager::ReplicaManager;
 
 /// Enough to keep a disk busy. Blocked threads use no CPU.
 const THREADS_MAX: usize = 16;
-/// Nobody waits for deletions, and a disk that deletes large files has less time for others.
+/// No request waits for deletions, and a disk that deletes large files has less time for others.
 const DELETION_THREADS_MAX: usize = 2;
 /// Uploads mostly wait for the network.
 const TIERING_THREADS_MAX: usize = 4;
@@ -23,8 +23,8 @@ const TIERING_THREADS_MAX: usize = 4;
 /// hangs.
 const RENEWALS_MAX: u32 = 20;
 
-/// Work in one log directory never waits for the disk of another one. Within the directory, the work of one pool never
-/// waits for that of the others.
+/// The threads of one log directory. Work in one log directory never waits for the disk of another one. Within the
+/// directory, the work of one pool never waits for the work of the others.
 #[derive(Debug)]
 pub struct DirectoryPools {
     /// Appends records while workers avoid disks.
@@ -63,7 +63,7 @@ pub enum Fetcher {
 struct AbandonedReads(Mutex<Vec<Weak<()>>>);
 
 impl AbandonedReads {
-    /// See [`DirectoryPools::ask`]. The patience begins anew if `progress` has changed meanwhile.
+    /// See [`DirectoryPools::ask`]. The patience begins again if `progress` has changed meanwhile.
     async fn ask<T: Send + 'static>(
         &self,
         pool: &dyn Offload,
@@ -98,7 +98,6 @@ impl AbandonedReads {
             if now == seen {
                 break;
             }
-
             seen = now;
         }
 
@@ -150,7 +149,7 @@ impl HostedDirectory {
     }
 
     /// Reads records for a fetch. Returns `None` once the directory has failed. With `patience`, also if no read there
-    /// finishes for so long, and at once while an earlier read that was given up is still waiting for the disk.
+    /// finishes for that long, and at once while an earlier read that was given up is still waiting for the disk.
     pub async fn read_for<T: Send + 'static>(
         &self,
         fetcher: Fetcher,
@@ -196,6 +195,7 @@ impl ReplicaManager {
             .directories()
             .iter()
             .filter(|directory| directory.failure().is_none());
+
         let asked = online.map(|directory| {
             let manager = Arc::clone(self);
             let at = Arc::clone(directory);
@@ -230,19 +230,17 @@ pub async fn run_by_directory<A: Send + 'static, T: Send + 'static>(
     let mut done: Vec<Option<T>> = Vec::with_capacity(items.len());
     let mut groups: Vec<(Arc<HostedDirectory>, NumberedItems<A>)> = Vec::new();
     for (number, item) in items.into_iter().enumerate() {
-        let Some(directory) =
-            partition_of(&item).map(|partition| Arc::clone(partition.directory()))
-        else {
+        let Some(partition) = partition_of(&item) else {
             done.push(Some(work(item)));
             continue;
         };
+        let directory = Arc::clone(partition.directory());
 
         done.push(None);
-
-        match groups
+        let group = groups
             .iter_mut()
-            .find(|(known, _)| Arc::ptr_eq(known, &directory))
-        {
+            .find(|(known, _)| Arc::ptr_eq(known, &directory));
+        match group {
             Some((_, items)) => items.push((number, item)),
             None => groups.push((directory, vec![(number, item)])),
         }
@@ -287,6 +285,7 @@ pub async fn run_for_topics<N, A: Send + 'static, T: Send + 'static>(
     let mut results = run_by_directory(items, partition_of, pool_of, work)
         .await
         .into_iter();
+
     names
         .into_iter()
         .map(|(name, count)| (name, results.by_ref().take(count).collect()))

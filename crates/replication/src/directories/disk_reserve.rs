@@ -79,6 +79,7 @@ fn next_sample(space: DirectorySpace, is_short: bool) -> Duration {
     if is_short {
         return SAMPLE_INTERVAL_MAX;
     }
+
     let left = space.usable_bytes.saturating_sub(space.reserve_bytes);
     Duration::from_millis(left / WRITTEN_BYTES_PER_MS_MAX)
         .clamp(SAMPLE_INTERVAL_MIN, SAMPLE_INTERVAL_MAX)
@@ -91,7 +92,7 @@ pub(crate) struct DiskReserve {
     bytes_max: u64,
     is_short: AtomicBool,
     is_used_up: AtomicBool,
-    /// As last read, for messages and metrics.
+    /// The free space as it was last read, for messages and metrics.
     usable_bytes: AtomicU64,
     total_bytes: AtomicU64,
 }
@@ -136,11 +137,12 @@ impl DiskReserve {
         })
     }
 
-    /// Returns whether replicas have lost or gained room.
+    /// Stores a reading of the disk. Returns whether replicas have lost or gained room.
     fn set(&self, space: DirectorySpace, is_short: bool) -> bool {
         self.total_bytes.store(space.total_bytes, Ordering::Relaxed);
         self.usable_bytes
             .store(space.usable_bytes, Ordering::Relaxed);
+
         let is_used_up = is_used_up(space, self.is_used_up.load(Ordering::Relaxed));
         let was_used_up = self.is_used_up.swap(is_used_up, Ordering::Relaxed);
         self.is_short.swap(is_short, Ordering::Relaxed) != is_short || was_used_up != is_used_up
@@ -196,7 +198,6 @@ impl HostedDirectory {
         let directory = self.path().display();
         let free_bytes = space.usable_bytes;
         let needed_bytes = space.resume_bytes();
-
         if is_short && !was_short {
             tracing::warn!(
                 %directory,
@@ -226,8 +227,8 @@ impl Partition {
         }
     }
 
-    /// Why records of producers are refused, if they are. Those of internal topics are accepted as long as there is any
-    /// room.
+    /// Why records of producers are refused, if they are. Records of internal topics are accepted as long as there is
+    /// any room.
     pub(crate) fn refusal_for_space(&self) -> Option<ProduceError> {
         let is_refused =
             self.directory().is_almost_full() && !self.topic_partition().topic.is_internal();
@@ -246,24 +247,23 @@ pub(crate) async fn watch(manager: Weak<ReplicaManager>, position: usize) {
         }
 
         let upkeep = Arc::clone(&directory.pools().upkeep);
-        let counts_truncated = std::mem::take(&mut is_first_look);
+        let counts_set_aside = std::mem::take(&mut is_first_look);
         let look = move || {
             if directory.set_aside_records().take_review() {
                 manager.delete_obsolete_copies(&directory, &BTreeSet::new());
             }
-
             let disk = &*manager.environment().disk;
             // If this fails, the next write shows whether the disk works.
             let Ok(mut space) = directory.read_space(disk) else {
                 return SAMPLE_INTERVAL_MAX;
             };
 
-            if counts_truncated || directory.has_set_aside_in_the_way(space) {
+            if counts_set_aside || directory.has_set_aside_in_the_way(space) {
                 directory.delete_set_aside_for_room(manager.environment(), space);
                 space = directory.read_space(disk).unwrap_or(space);
             }
 
-            let pause = directory.on_space(space, || {
+            let interval = directory.on_space(space, || {
                 // Entries of partitions that were deleted meanwhile must not apply to new ones of the same name.
                 Checkpoint::ALL
                     .into_iter()
@@ -274,14 +274,14 @@ pub(crate) async fn watch(manager: Weak<ReplicaManager>, position: usize) {
                 spare_space::release_if_needed(disk, directory.path());
             } else if space.usable_bytes >= space.resume_bytes() {
                 // Without it, a node whose disk is filled by other programs may have to wait for space when it starts.
-                let _ = spare_space::set_aside(disk, directory.path(), space.of_disk());
+                let _ = spare_space::allocate(disk, directory.path(), space.of_disk());
             }
 
-            pause
+            interval
         };
 
-        let pause = upkeep.run(look).await;
-        tokio::time::sleep(pause).await;
+        let interval = upkeep.run(look).await;
+        tokio::time::sleep(interval).await;
     }
 }
 

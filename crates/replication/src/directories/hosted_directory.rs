@@ -93,10 +93,11 @@ pub struct HostedDirectory {
     written: Mutex<WrittenCheckpoints>,
     shortage_reported: Mutex<Option<Instant>>,
     progress: DiskProgress,
-    /// Apart from the writes, because either may still be served from memory while the other hangs.
+    /// The progress of reads. It is apart from the writes, because either may still be served from memory while the
+    /// other hangs.
     read_progress: DiskProgress,
     reserve: DiskReserve,
-    truncated: SetAsideRecords,
+    set_aside: SetAsideRecords,
     /// The segments that were reported as unreadable.
     unreadable: Mutex<BTreeSet<PathBuf>>,
     /// See [`Self::lock_folder_name`].
@@ -131,7 +132,7 @@ impl HostedDirectory {
             progress: DiskProgress::default(),
             read_progress: DiskProgress::default(),
             reserve: DiskReserve::new(reserve_bytes_max),
-            truncated: SetAsideRecords::default(),
+            set_aside: SetAsideRecords::default(),
             unreadable: Mutex::default(),
             folder_names: Default::default(),
             shared,
@@ -192,7 +193,7 @@ impl HostedDirectory {
     }
 
     pub(crate) fn set_aside_records(&self) -> &SetAsideRecords {
-        &self.truncated
+        &self.set_aside
     }
 
     /// Takes the directory offline. Its partitions stop serving requests. A shortage of space, open files or memory is
@@ -203,11 +204,11 @@ impl HostedDirectory {
             return;
         }
 
-        if self
+        let is_first_failure = self
             .failure
             .set(with_path(self.path(), error).into())
-            .is_ok()
-        {
+            .is_ok();
+        if is_first_failure {
             tracing::error!(
                 directory = %self.log_directory.path().display(),
                 %error,
@@ -251,7 +252,6 @@ impl HostedDirectory {
                 "no {kind} has finished for {} s",
                 interval.as_secs_f64() * intervals as f64
             );
-
             if intervals >= limit {
                 self.fail(&io::Error::new(io::ErrorKind::TimedOut, reason));
             } else if intervals == 1 {
@@ -269,11 +269,9 @@ impl HostedDirectory {
         if reported.is_some_and(|at| at.elapsed() < SHORTAGE_REPORT_INTERVAL) {
             return;
         }
-
         *reported = Some(Instant::now());
 
         let directory = self.log_directory.path().display();
-
         if is_no_space(error) {
             tracing::warn!(
                 %directory,
@@ -290,7 +288,7 @@ impl HostedDirectory {
         }
     }
 
-    /// Lets [`Self::report_unreadable`] report each segment anew, after a repair.
+    /// Lets [`Self::report_unreadable`] report each segment again, after a repair.
     pub(crate) fn forget_unreadable(&self) {
         self.unreadable.lock().clear();
     }
@@ -301,16 +299,15 @@ impl HostedDirectory {
             return;
         }
 
-        if let Some(base_offset) = file
+        let base_offset = file
             .file_stem()
-            .and_then(|name| name.to_str()?.parse().ok())
-        {
+            .and_then(|name| name.to_str()?.parse().ok());
+        if let Some(base_offset) = base_offset {
             partition.suspect_damage(Offset(base_offset));
         }
 
         let topic_partition = partition.topic_partition();
         let file = file.display();
-
         let error = without_path(error);
         if Fault::of(error) == Fault::File {
             tracing::error!(
@@ -378,6 +375,7 @@ impl HostedDirectory {
     ) {
         let mut written = self.written.lock();
         let last = written.of(checkpoint);
+
         let found = || {
             self.found(checkpoint)
                 .iter()
@@ -394,13 +392,13 @@ impl HostedDirectory {
                 .get(partition)
                 .is_some_and(|stored| *stored > offset),
         };
-
         if is_higher {
             let mut offsets: CheckpointOffsets = last.clone().unwrap_or_else(found);
-            offsets
-                .iter_mut()
-                .filter(|(name, _)| name == partition)
-                .for_each(|(_, stored)| *stored = offset);
+            for (name, stored) in &mut offsets {
+                if name == partition {
+                    *stored = offset;
+                }
+            }
 
             // Already reported: the directory is offline or full, and takes no records.
             let _ = self.store_checkpoint(checkpoint, last, offsets);
@@ -417,7 +415,7 @@ impl HostedDirectory {
         }
     }
 
-    /// `offsets` receives what this process has last written.
+    /// Writes a checkpoint unless it stays the same. `offsets` receives what this process has last written.
     fn change_checkpoint(
         &self,
         checkpoint: Checkpoint,

@@ -5,9 +5,9 @@
 //! cannot serve, so that the controller removes it from the ISR at once, and another one leads:
 //!
 //! - A replica without its files is in [`DirectoryId::LOST`].
-//! - A replica without room for records is in a directory that the broker does not have, which the controller takes for
-//!   an offline one. Unlike a lost one, it keeps the records that it has, and remains eligible. So is a replica of a
-//!   tiered topic on a broker without a bucket, and a damaged one that is being copied anew.
+//! - A replica without room for records is in a directory that the broker does not have, which the controller mistakes
+//!   for an offline one. Unlike a lost one, it keeps the records that it has, and remains eligible. So is a replica of
+//!   a tiered topic on a broker without a bucket, and a damaged one that is being copied again.
 //! - A damaged leader reports that directory, too, if a healthy replica is in sync. It joins the ISR again, but is not
 //!   elected until it is repaired.
 //! - A last leader that has lost the end of its log stays in [`DirectoryId::LOST`] until all other replicas run, so
@@ -40,13 +40,13 @@ fn compares_logs(cluster: &Image) -> bool {
 impl Partition {
     /// Whether this replica cannot take part in commits.
     fn must_leave_isr(&self, image: &PartitionImage) -> bool {
-        let is_copied_anew = self.reader().has_unreadable_records()
+        let is_copied_again = self.reader().has_unreadable_records()
             && self.is_resyncing()
             && self.can_leave_isr(image);
         self.has_lost_files()
             || self.waits_for_space()
             || self.lacks_remote_storage()
-            || is_copied_anew
+            || is_copied_again
     }
 
     /// Whether this replica is damaged, has led, and leaves that to another one.
@@ -72,7 +72,7 @@ impl Partition {
         let log_directory = self.directory().log_directory();
         let name = self.topic_partition();
 
-        // A power cut takes records below the high watermark, too. That must not need an operator.
+        // A power cut loses records below the high watermark, too. That must not need an operator.
         let had_committed =
             || compares_logs(cluster) && log_directory.high_watermark(name) > Offset(0);
         let had_records = || log_directory.recovery_point(name) > Offset(0) || had_committed();
@@ -114,7 +114,6 @@ impl Partition {
         cluster: &Image,
     ) -> DirectoryId {
         let directory = self.directory().id();
-
         if !image.isr.iter().any(|id| *id != local) {
             return directory;
         }
@@ -178,22 +177,19 @@ impl ReplicaManager {
                 let must_leave = is_withdrawn
                     && placed.isr.contains(&self.node_id())
                     && partition.must_leave_isr(placed);
+
                 if recorded != directory || must_leave {
-                    let has_lost_records = self.has_lost_records(partition, recorded);
-                    found.push((
-                        if has_lost_records {
-                            DirectoryId::LOST
-                        } else {
-                            directory
-                        },
-                        *id,
-                        partition.index(),
-                    ));
+                    let reported = if self.has_lost_records(partition, recorded) {
+                        DirectoryId::LOST
+                    } else {
+                        directory
+                    };
+                    found.push((reported, *id, partition.index()));
                 }
             }
         }
 
-        // Without this, the controller would take such a replica for one in a directory that is online.
+        // Without this, the controller would mistake such a replica for one in a directory that is online.
         for (id, index, directory) in self.moved_offline() {
             let partition = image
                 .topic_by_id(id)
@@ -213,26 +209,23 @@ impl ReplicaManager {
     pub fn shortened_replicas(&self, image: &Image) -> Vec<(TopicId, PartitionIndex)> {
         let own = self.node_id();
         let may_be_elected = |(topic, index): &(TopicId, PartitionIndex)| {
-            image
-                .topic_by_id(*topic)
-                .and_then(|topic| topic.partition(*index))
-                .is_some_and(|placed| {
-                    let candidates = [
-                        &placed.isr,
-                        &placed.eligible_leader_replicas,
-                        &placed.last_known_elr,
-                    ];
-                    let is_candidate = candidates.iter().any(|brokers| brokers.contains(&own));
-                    is_candidate && placed.replicas.len() > 1
-                })
+            let topic = image.topic_by_id(*topic);
+            let Some(placed) = topic.and_then(|topic| topic.partition(*index)) else {
+                return false;
+            };
+
+            let candidates = [
+                &placed.isr,
+                &placed.eligible_leader_replicas,
+                &placed.last_known_elr,
+            ];
+            let is_candidate = candidates.iter().any(|brokers| brokers.contains(&own));
+            is_candidate && placed.replicas.len() > 1
         };
 
-        let shortened = self
-            .partitions()
+        self.partitions()
             .into_iter()
-            .filter(|partition| partition.may_have_lost_end(image));
-
-        shortened
+            .filter(|partition| partition.may_have_lost_end(image))
             .map(|partition| partition.key())
             .filter(may_be_elected)
             .collect()

@@ -1,4 +1,4 @@
-//! Disk space that a log directory sets aside for the case that other programs fill the disk completely. It is released
+//! Disk space that a log directory occupies for the case that other programs fill the disk completely. It is released
 //! when nothing else is left: a node needs some space to start, and to delete records.
 
 use std::io;
@@ -6,12 +6,12 @@ use std::path::Path;
 
 use dohle_seams::{Disk, DiskSpace, OpenMode, reserve_bytes};
 
-/// The file that occupies the space. It stays empty: blocks are allocated behind its end.
+/// The file that occupies the space. It stays empty: blocks are allocated after its end.
 const FILE: &str = ".spare-space";
 /// The metadata store writes up to 10 MiB when it opens.
 const SPARE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// The space to set aside on a disk of this size: half of the smallest reserve that can be configured.
+/// The space to occupy on a disk of this size: half of the smallest reserve that can be configured.
 fn spare_bytes(total_bytes: u64) -> u64 {
     reserve_bytes(total_bytes, 2 * SPARE_BYTES_MAX) / 2
 }
@@ -21,12 +21,12 @@ pub(crate) fn is_needed(space: DiskSpace) -> bool {
     space.usable_bytes < spare_bytes(space.total_bytes) / 2
 }
 
-/// Sets space aside in a log directory, if that was not done yet. Does nothing if the file system cannot allocate
-/// blocks in advance. Blocks.
+/// Allocates the spare space of a log directory, if that was not done yet. Does nothing if the file system cannot
+/// allocate blocks in advance. Blocks.
 ///
 /// # Errors
-/// The disk's error. No space is then set aside.
-pub(crate) fn set_aside(disk: &dyn Disk, directory: &Path, space: DiskSpace) -> io::Result<()> {
+/// The disk's error. No space is then allocated.
+pub(crate) fn allocate(disk: &dyn Disk, directory: &Path, space: DiskSpace) -> io::Result<()> {
     let path = directory.join(FILE);
     let bytes = spare_bytes(space.total_bytes);
     if bytes == 0 || disk.facts(&path)?.is_some() {
@@ -37,7 +37,7 @@ pub(crate) fn set_aside(disk: &dyn Disk, directory: &Path, space: DiskSpace) -> 
     allocated.or_else(|error| disk.remove_file(&path).and(Err(error)))
 }
 
-/// Releases the space that a log directory has set aside, if the disk is full. To be called before anything else is
+/// Releases the spare space of a log directory, if the disk is full. To be called before anything else is
 /// written there. Blocks.
 pub fn release_if_needed(disk: &dyn Disk, directory: &Path) {
     if !disk.space(directory).is_ok_and(is_needed) {
@@ -74,7 +74,7 @@ mod tests {
             .unwrap();
 
         for _ in 0..2 {
-            set_aside(&*disk, directory, disk.space(directory).unwrap()).unwrap();
+            allocate(&*disk, directory, disk.space(directory).unwrap()).unwrap();
             release_if_needed(&*disk, directory);
             assert!(disk.facts(file).unwrap().is_some(), "10 % are free");
         }

@@ -11,10 +11,10 @@ use dohle_protocol::messages::{FetchRequest, FetchResponse};
 /// A partition of a topic.
 pub type PartitionKey = (TopicId, PartitionIndex);
 
-/// The session with one leader, over one connection. `P` is what a request tells about a partition.
+/// The session with one leader, over one connection. `P` is what a request says about a partition.
 #[derive(Debug)]
 pub struct FetchSession<P> {
-    /// 0 while no session exists. With epoch 0, it is the id of a session to close.
+    /// The id of the session, or 0 while no session exists. With epoch 0, it is the id of a session to close.
     id: i32,
     /// The epoch of the next request. 0 starts a new session.
     epoch: i32,
@@ -79,13 +79,9 @@ impl<P: Copy + PartialEq> FetchSession<P> {
                 ..describe(*position)
             };
 
-            match request
-                .topics
-                .last_mut()
-                .filter(|last| last.topic_id == topic.0)
-            {
-                Some(last) => last.partitions.push(partition),
-                None => request.topics.push(FetchTopic {
+            match request.topics.last_mut() {
+                Some(last) if last.topic_id == topic.0 => last.partitions.push(partition),
+                _ => request.topics.push(FetchTopic {
                     topic_id: topic.0,
                     partitions: vec![partition],
                     ..FetchTopic::default()
@@ -123,13 +119,9 @@ impl<P: Copy + PartialEq> FetchSession<P> {
 }
 
 fn forget(request: &mut FetchRequest, topic: TopicId, index: PartitionIndex) {
-    match request
-        .forgotten_topics_data
-        .last_mut()
-        .filter(|last| last.topic_id == topic.0)
-    {
-        Some(last) => last.partitions.push(index.0),
-        None => request.forgotten_topics_data.push(ForgottenTopic {
+    match request.forgotten_topics_data.last_mut() {
+        Some(last) if last.topic_id == topic.0 => last.partitions.push(index.0),
+        _ => request.forgotten_topics_data.push(ForgottenTopic {
             topic_id: topic.0,
             partitions: vec![index.0],
             ..ForgottenTopic::default()

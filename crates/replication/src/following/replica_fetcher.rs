@@ -48,8 +48,8 @@ use crate::traffic::throttle::Throttle;
 /// The delay before a partition is fetched again after its first error in a row. It doubles up to
 /// `replica.fetch.backoff.ms`: at first the leader is likely to apply the same metadata as this broker, only later.
 const FIRST_BACKOFF: Duration = Duration::from_millis(10);
-/// A batch counts as damaged after so many errors in a row, which take about a second. Until then, this broker may only
-/// lack the metadata with its leader epoch.
+/// The number of errors in a row after which a batch counts as damaged. They take about a second. Until then, this
+/// broker may only lack the metadata with its leader epoch.
 const FAILURES_UNTIL_REPORT: u32 = 7;
 /// The time for a waiting request to return by itself before it is given up for another partition.
 const GRACE: Duration = Duration::from_millis(5);
@@ -106,7 +106,7 @@ struct Lane {
     /// The partitions that were added, replaced or removed since the last plan. Locked after `partitions`.
     reassigned: Mutex<BTreeSet<PartitionKey>>,
     changed: Notify,
-    /// The number of the task that is appending on its worker, or 0. Whoever else resets it has replaced that task.
+    /// The number of the task that is appending on its worker, or 0. Resetting it from outside replaces that task.
     appending: AtomicU64,
     /// The partitions whose logs a pool has changed, with their next steps.
     ended_changes: Mutex<Vec<(Arc<Partition>, NextStep)>>,
@@ -118,9 +118,10 @@ impl Lane {
     /// Adds or replaces a partition; `None` removes it.
     fn set(&self, key: PartitionKey, followed: Option<FollowedPartition>) {
         let mut partitions = self.partitions.lock();
-
         match followed {
-            Some(followed) => drop(partitions.insert(key, followed)),
+            Some(followed) => {
+                partitions.insert(key, followed);
+            }
             None if partitions.remove(&key).is_none() => return,
             None => {}
         }
@@ -170,18 +171,16 @@ impl ReplicaFetchers {
         peers: Arc<dyn Peers>,
         throttle: Arc<Throttle>,
     ) -> Self {
-        let lanes_per_leader = AtomicUsize::new(settings.lanes);
-        let (lanes, skips_uploaded) = Default::default();
         Self {
             node_id,
             broker_epoch,
             settings,
-            lanes_per_leader,
-            skips_uploaded,
+            lanes_per_leader: AtomicUsize::new(settings.lanes),
+            skips_uploaded: Arc::default(),
             environment,
             peers,
             throttle,
-            lanes,
+            lanes: Mutex::default(),
         }
     }
 
@@ -217,21 +216,17 @@ impl ReplicaFetchers {
             }
         };
 
-        let partition = Arc::clone(partition);
-        lane.set(
-            key,
-            Some(FollowedPartition {
-                partition,
-                retry_at: None,
-                is_urgent: true,
-                failure: None,
-            }),
-        );
+        let followed = FollowedPartition {
+            partition: Arc::clone(partition),
+            retry_at: None,
+            is_urgent: true,
+            failure: None,
+        };
+        lane.set(key, Some(followed));
     }
 
     fn start_task(&self, lanes: &mut Lanes, (leader, number): (BrokerId, usize), lane: &Arc<Lane>) {
         lanes.started += 1;
-
         let copying = FetcherTask {
             leader,
             number,
@@ -251,7 +246,6 @@ impl ReplicaFetchers {
             flush_began: Instant::now(),
             starts_followed: None,
         };
-
         lanes
             .tasks
             .spawn_on(rescuable(copying.run()), &self.environment.data_runtime);
@@ -288,9 +282,9 @@ impl ReplicaFetchers {
             lane.changed.notify_one();
         }
 
-        moving
-            .iter()
-            .for_each(|(partition, leader)| self.assign(partition, Some(*leader)));
+        for (partition, leader) in &moving {
+            self.assign(partition, Some(*leader));
+        }
     }
 
     /// Why a partition cannot be fetched from `leader`, with the error. `None` if its last fetch has succeeded.
@@ -351,13 +345,12 @@ impl AwaitedFlush {
         }
 
         partition.watch(waiter);
-
         let awaited = Self {
             partition: Arc::clone(partition),
             waiter: Arc::clone(waiter),
         };
 
-        // A flush that has ended in the meantime wakes nobody.
+        // A flush that has ended in the meantime has not woken the waiter.
         awaits_disk(partition).then_some(awaited)
     }
 }
@@ -378,7 +371,7 @@ impl Drop for AwaitedFlush {
 struct FetcherTask {
     leader: BrokerId,
     number: usize,
-    /// Tells this task from others of the same lane. Never 0.
+    /// Distinguishes this task from others of the same lane. Never 0.
     task: u64,
     lane: Arc<Lane>,
     node_id: BrokerId,
@@ -467,6 +460,7 @@ impl FetcherTask {
             self.changed_until(next).await;
             next = self.planner.next_urgent(&self.lane);
         }
+
         sleep(GRACE).await;
     }
 
@@ -543,9 +537,10 @@ impl FetcherTask {
                             .record(answer.records.as_ref().map_or(0, Bytes::len));
                     }
 
-                    let next = self.take(partition, position, sent_at, &answer).await;
+                    let next = self
+                        .apply_response(partition, position, sent_at, &answer)
+                        .await;
                     self.schedule(key, partition, next);
-
                     if self.is_replaced {
                         return Ok(());
                     }
@@ -554,7 +549,6 @@ impl FetcherTask {
                     if flush.is_some() || answer.flush_offset > 0 {
                         self.flush_began = Instant::now();
                     }
-
                     flushes.extend(flush);
                 }
             }
@@ -586,12 +580,11 @@ impl FetcherTask {
 
         self.starts_followed = Some(Instant::now());
 
-        let partitions = partitions
+        let following: Vec<_> = partitions
             .iter()
-            .filter(|partition| !partition.awaits_log_change());
-        let following =
-            partitions.filter_map(|partition| Some((partition, partition.follower_position()?)));
-        let following: Vec<_> = following.collect();
+            .filter(|partition| !partition.awaits_log_change())
+            .filter_map(|partition| Some((partition, partition.follower_position()?)))
+            .collect();
         let asked = following
             .iter()
             .map(|(partition, position)| (&***partition, position.leader_epoch));
@@ -621,15 +614,11 @@ impl FetcherTask {
                     high_watermark: start,
                     log_start_offset: start,
                 };
-                let offset = position.offset;
-                let sent_at = Instant::now();
-                let records = Bytes::new();
-
                 partition.append_or_adopt_start(&FetchedRecords {
                     leader_epoch: epoch,
-                    offset,
-                    sent_at,
-                    records,
+                    offset: position.offset,
+                    sent_at: Instant::now(),
+                    records: Bytes::new(),
                     bounds,
                 })
             };
@@ -662,7 +651,6 @@ impl FetcherTask {
 
                 let topic_partition = partition.topic_partition();
                 tracing::debug!(%topic_partition, reason, ?backoff, "fetching again later");
-
                 if let Some(copied) = self.lane.partitions.lock().get_mut(&key) {
                     copied.retry_at = Some(Instant::now() + backoff);
                     copied.is_urgent = backoff < self.settings.backoff;
@@ -694,23 +682,15 @@ impl FetcherTask {
 
         let peers = Arc::clone(&self.peers);
         let leader = self.leader;
-        partition
-            .environment
-            .control_runtime
-            .clone()
-            .spawn(async move {
-                sources::ask(
-                    &*peers,
-                    leader,
-                    &partition,
-                    offset..Offset(offset.0.saturating_add(1)),
-                )
-                .await;
-            });
+        let runtime = partition.environment.control_runtime.clone();
+        runtime.spawn(async move {
+            let offsets = offset..Offset(offset.0.saturating_add(1));
+            sources::ask(&*peers, leader, &partition, offsets).await;
+        });
     }
 
     /// Applies the leader's response for one partition.
-    async fn take(
+    async fn apply_response(
         &self,
         partition: &Arc<Partition>,
         position: &FollowerPosition,
@@ -801,8 +781,8 @@ impl FetcherTask {
     /// beyond the leader's, be truncated, and take it again.
     ///
     /// # Errors
-    /// If that batch is the first one, if the log could take none for its leader epoch, or if the leader does not tell
-    /// where its log ends.
+    /// If that batch is the first one, if the log could take none for its leader epoch, or if the leader does not
+    /// report where its log ends.
     async fn plausible_records(
         &self,
         partition: &Partition,
@@ -818,9 +798,9 @@ impl FetcherTask {
             1
         };
         let mut headers = batch_headers(&records).take(checked);
-        if let Some(header) =
-            headers.find(|header| header.partition_leader_epoch > position.leader_epoch.0)
-        {
+        let of_later_epoch =
+            headers.find(|header| header.partition_leader_epoch > position.leader_epoch.0);
+        if let Some(header) = of_later_epoch {
             let offset = header.base_offset;
             let epoch = header.partition_leader_epoch;
             let reason = format!(
@@ -828,14 +808,13 @@ impl FetcherTask {
             );
             return Err(self.report_damage(partition, Offset(offset), &reason));
         }
-
         drop(headers);
 
-        // A leader that looks for an offset passes over its batch if damage has lowered the offset in its header.
-        let begins_behind_gap = batch_headers(&records)
+        // A leader that looks for an offset skips its batch if damage has lowered the offset in its header.
+        let begins_after_gap = batch_headers(&records)
             .next()
             .is_some_and(|it| it.base_offset > position.offset.0);
-        if begins_behind_gap
+        if begins_after_gap
             && !partition.is_compacted()
             && self.is_damaged_at_leader(partition, position.offset).await
         {
@@ -861,7 +840,7 @@ impl FetcherTask {
                     .is_damaged_at_leader(partition, doubtful.expected_offset)
                     .await
         } else {
-            // Uncommitted records may follow a gap in a mirror, or while the high watermark is that of an old
+            // Uncommitted records may follow a gap in a mirror, or while the high watermark comes from an old
             // checkpoint. Boxed, so that the task of a lane does not permanently reserve memory for this.
             let end = Box::pin(self.ask_for_offset(partition, position.leader_epoch, LATEST)).await;
             doubtful.last_offset < end.map_err(|error| NextStep::Later(error.0))?
@@ -882,7 +861,7 @@ impl FetcherTask {
         Err(self.report_damage(partition, expected, &reason))
     }
 
-    /// Has the leader verify the batch with an offset. One that cannot tell counts as intact.
+    /// Has the leader verify the batch with an offset. If the leader cannot say, the batch counts as intact.
     async fn is_damaged_at_leader(&self, partition: &Partition, offset: Offset) -> bool {
         let verified = Box::pin(sources::ask(
             &*self.peers,
@@ -891,14 +870,13 @@ impl FetcherTask {
             offset..offset.plus(1),
         ))
         .await;
-
         verified.is_some_and(|answer| answer.is_unreadable)
     }
 
     /// Logs once that a partition cannot get past a batch, and returns the error with its remedy.
     fn report_damage(&self, partition: &Partition, offset: Offset, reason: &str) -> NextStep {
         let error = format!(
-            "{reason}. Unless the leader repairs it, elect another leader, and copy this one's replica anew"
+            "{reason}. Unless the leader repairs it, elect another leader, and copy this one's replica again"
         );
 
         if self.failures.get(&partition.key()) == Some(&FAILURES_UNTIL_REPORT) {
@@ -921,11 +899,13 @@ impl FetcherTask {
         let fetch_offset = position.offset;
         let leader_end = self.ask_for_offset(partition, epoch, LATEST).await?;
         let own_end = partition.reader().log_end_offset();
+
         let leader_start = if leader_end < own_end {
             None
         } else {
             Some(self.ask_for_offset(partition, epoch, EARLIEST).await?)
         };
+
         let mend = move |partition: &Partition| match leader_start {
             None => partition.truncate_as_follower(epoch, || leader_end),
             Some(start) if start > fetch_offset && start >= own_end => {
@@ -982,7 +962,6 @@ impl FetcherTask {
                 partitions,
             })
             .collect();
-
         let request = ListOffsetsRequest {
             replica_id: self.node_id.0,
             topics,
@@ -1001,7 +980,6 @@ impl FetcherTask {
             for answer in topic.partitions {
                 let partition = PartitionIndex(answer.partition_index);
                 let error = ErrorCode::from_code(answer.error_code);
-
                 // Without a match, the offset is -1. A follower that truncated to it would give up its whole log.
                 let is_found = error == Some(ErrorCode::None) && answer.offset >= 0;
                 let offset = if is_found {
@@ -1009,6 +987,7 @@ impl FetcherTask {
                 } else {
                     Err(error)
                 };
+
                 answers.insert(
                     TopicPartition {
                         topic: name.clone(),

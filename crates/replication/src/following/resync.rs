@@ -1,4 +1,4 @@
-//! Copies a partition anew for a follower that may have missed tombstones or transaction markers, has a damaged
+//! Copies a partition again for a follower that may have missed tombstones or transaction markers, has a damaged
 //! compacted log, or lacks the start of its leader's.
 //!
 //! The follower fetches from the start of the leader's log into a second log, so that the leader sees an ordinary
@@ -35,9 +35,9 @@ const ROOM_WAIT_MAX: Duration = Duration::from_secs(3600);
 pub(crate) struct Resync {
     /// The copy has to reach this offset, even if the leader's high watermark is lower, as it may be after a crash.
     end_min: Offset,
-    /// Never locked while a disk is used.
+    /// The state of the resync. It is never locked while a disk is used.
     state: Mutex<ResyncState>,
-    /// Only used under [`Partition::flushing`], which keeps the partition's folder in its place.
+    /// The new copy. It is only used under [`Partition::flushing`], which keeps the partition's folder in its place.
     copy: Mutex<Option<(ReplacementFolder, PartitionLog)>>,
 }
 
@@ -50,7 +50,7 @@ struct ResyncState {
 }
 
 impl Resync {
-    /// What the follower reports instead of the position of its old log, with so many free bytes on its disk.
+    /// What the follower reports instead of the position of its old log, with this many free bytes on its disk.
     pub(crate) fn position(&self, old: FollowerPosition, usable_bytes: u64) -> FollowerPosition {
         let state = self.state.lock();
         let lacks_room = |(needed, since): (u64, Instant)| {
@@ -74,7 +74,7 @@ impl Resync {
 }
 
 impl Partition {
-    /// Whether this follower is copying the partition anew.
+    /// Whether this follower is copying the partition again.
     pub(crate) fn is_resyncing(&self) -> bool {
         self.role
             .read()
@@ -82,7 +82,7 @@ impl Partition {
             .is_some_and(|follower| follower.resync.is_some())
     }
 
-    /// Makes this follower copy its leader's log anew, at least the given `offsets`.
+    /// Makes this follower copy its leader's log again, at least the given `offsets`.
     pub(crate) fn begin_resync(
         &self,
         log: &mut PartitionLog,
@@ -91,7 +91,7 @@ impl Partition {
     ) {
         let topic_partition = self.topic_partition();
         let log_end_offset = self.reader().log_end_offset().0;
-        tracing::info!(%topic_partition, log_end_offset, reason, "copying a partition anew from its leader");
+        tracing::info!(%topic_partition, log_end_offset, reason, "copying a partition again from its leader");
         log.forget_compaction();
 
         if let Role::Follower(follower) = &mut *self.role.write() {
@@ -158,8 +158,8 @@ impl Partition {
             .read()
             .follower()
             .and_then(|it| Some((it.followed, it.resync.clone()?)));
-
         let (followed, resync) = current.ok_or(FollowingError::Overtaken)?;
+
         let mut progress = resync.state.lock().progress;
         let has_later_epoch = followed.leader_epoch > fetched.leader_epoch
             || batch_headers(&fetched.records)
@@ -173,6 +173,7 @@ impl Partition {
         let mut copy = resync.copy.lock();
         let leader_start = fetched.bounds.log_start_offset;
         let stored = self.store_in_copy(&mut copy, &folder, fetched, progress.is_copying());
+
         let required_end = fetched
             .bounds
             .high_watermark

@@ -19,7 +19,7 @@ pub struct HostedTopic {
     pub id: TopicId,
     /// The topic's name.
     pub name: TopicName,
-    /// By partition index; `None` for partitions that are not hosted here.
+    /// The partitions, by their index; `None` for partitions that are not hosted here.
     partitions: Vec<Option<Arc<Partition>>>,
 }
 
@@ -112,12 +112,8 @@ impl HostedTopics {
     fn put(&mut self, topic: HostedTopic) {
         if topic.partitions().next().is_none() {
             self.by_id.remove(&topic.id);
-
-            if self
-                .by_name
-                .get(&topic.name)
-                .is_some_and(|named| named.id == topic.id)
-            {
+            let named = self.by_name.get(&topic.name);
+            if named.is_some_and(|named| named.id == topic.id) {
                 self.by_name.remove(&topic.name);
             }
 

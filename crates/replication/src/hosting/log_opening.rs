@@ -1,4 +1,5 @@
-//! Chooses the log directory of a partition, opens its log, and sets aside logs that the cluster does not know.
+//! Chooses the log directory of a partition, opens its log, and renames the logs that the cluster does not know as
+//! strays.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -32,7 +33,7 @@ pub(crate) struct Placement {
     /// The topic that contains the partition.
     pub(crate) topic: Arc<TopicImage>,
     pub(crate) config: Arc<TopicConfig>,
-    /// Of the image that places it here.
+    /// The offset of the image that places the partition here.
     pub(crate) metadata_offset: i64,
     /// See [`FollowedLeader::retains_deletes`](crate::FollowedLeader::retains_deletes).
     pub(crate) leader_retains_deletes: bool,
@@ -40,13 +41,13 @@ pub(crate) struct Placement {
     pub(crate) has_elr: bool,
     /// The rebuilt founding, while the partition awaits its first election in it.
     pub(crate) awaited_founding: Option<Founding>,
-    /// These two change only together with the leader epoch.
+    /// Who may append. This and `mirror` change only together with the leader epoch.
     pub(crate) source: RecordSource,
     pub(crate) mirror: Option<Box<MirrorLeadership>>,
 }
 
 impl Placement {
-    /// Whether both want the same of the partition.
+    /// Whether both placements want the same of the partition.
     pub(crate) fn is_same_state(&self, other: &Self) -> bool {
         let is_same = self.topic.id == other.topic.id && self.image() == other.image();
         is_same && (Arc::ptr_eq(&self.config, &other.config) || self.config == other.config)
@@ -71,7 +72,7 @@ pub(crate) type DirectoryChoice = (Placement, Result<Arc<HostedDirectory>, Start
 pub(crate) struct FoundFolders {
     /// Partitions that were deleted or moved away.
     pub(crate) strays: Vec<(Arc<HostedDirectory>, TopicPartition)>,
-    /// The names of the topics among them that were deleted.
+    /// The names of the topics among the strays that were deleted.
     pub(crate) deleted_topics: BTreeSet<TopicName>,
     /// Hosted partitions whose folders do not name the cluster that placed them.
     pub(crate) unsigned: Vec<(Arc<HostedDirectory>, TopicPartition, TopicId)>,
@@ -157,6 +158,7 @@ impl ReplicaManager {
             .collect();
         let some_offline =
             online.len() < self.directories().len() || !self.unopened_directories().is_empty();
+
         if let [only] = online[..]
             && !some_offline
         {
@@ -166,6 +168,7 @@ impl ReplicaManager {
                 .collect();
         }
 
+        // Each directory says which of the logs it has.
         let placements = Arc::new(placements);
         let asked = Arc::clone(&placements);
         let found = self.ask_directories(patience, move |_, directory| {
@@ -181,8 +184,9 @@ impl ReplicaManager {
 
             asked.iter().map(has_log).collect::<Vec<_>>()
         });
-
         let found = found.await;
+
+        // A missing log may have moved to a directory that is offline now.
         let is_found = |number: usize| {
             found
                 .iter()
@@ -198,7 +202,6 @@ impl ReplicaManager {
             .collect();
 
         let mut elsewhere = BTreeSet::new();
-
         if some_offline && !missing.is_empty() {
             let asked = Arc::clone(&placements);
             let missing = Arc::new(missing);
@@ -219,13 +222,8 @@ impl ReplicaManager {
                     .collect::<Vec<_>>()
             });
 
-            elsewhere.extend(
-                moved
-                    .await
-                    .into_iter()
-                    .filter_map(|(_, moved)| moved)
-                    .flatten(),
-            );
+            let moved = moved.await;
+            elsewhere.extend(moved.into_iter().filter_map(|(_, moved)| moved).flatten());
         }
 
         let mut counts: BTreeMap<DirectoryId, usize> = BTreeMap::new();
@@ -278,9 +276,10 @@ impl ReplicaManager {
                         )
                     });
 
-                    // As in Kafka: a missing log may be in the offline directory. Creating an
-                    // empty one here would hide it.
-                    emptiest.filter(|_| !is_elsewhere && (placement.is_new || !some_offline))
+                    // As in Kafka: a missing log may be in the offline directory. Creating an empty one here would hide
+                    // it.
+                    let may_create = !is_elsewhere && (placement.is_new || !some_offline);
+                    if may_create { emptiest } else { None }
                 })?;
 
             *counts.entry(chosen.id()).or_default() += 1;
@@ -290,7 +289,6 @@ impl ReplicaManager {
         let mut choose_or_fail = |(number, placement): (usize, &Placement)| {
             choose(number, placement).ok_or_else(|| {
                 let partition = placement.topic_partition.clone();
-
                 if is_silent {
                     StartError::Unanswered(partition)
                 } else {
@@ -316,7 +314,7 @@ impl ReplicaManager {
     ) -> Vec<io::Result<Folder>> {
         let log_directory = directory.log_directory();
         let find_or_make = |placement: &Placement| {
-            // One for each folder: if none ends for a while, the disk counts as failed.
+            // One operation for each folder: if none ends for a while, the disk counts as failed.
             let _operation = directory.operation();
             let _name = directory.lock_folder_name(&placement.topic_partition);
 
@@ -331,11 +329,11 @@ impl ReplicaManager {
         };
 
         let mut folders: Vec<io::Result<Folder>> = placements.iter().map(find_or_make).collect();
-        if folders
+
+        let has_made_any = folders
             .iter()
-            .any(|folder| matches!(folder, Ok(Folder::Made)))
-            && let Err(error) = log_directory.sync_names()
-        {
+            .any(|folder| matches!(folder, Ok(Folder::Made)));
+        if has_made_any && let Err(error) = log_directory.sync_names() {
             for folder in &mut folders {
                 let copy = without_path(&error)
                     .raw_os_error()
@@ -360,7 +358,6 @@ impl ReplicaManager {
             config,
             ..
         } = placement;
-
         let topic_id = topic.id;
         let log_directory = directory.log_directory();
         let environment = self.environment();
@@ -369,10 +366,11 @@ impl ReplicaManager {
         let existing = folder == Folder::Found && !placement.is_new;
         let is_restored = placement.awaited_founding.is_some();
 
-        // The checkpoints then tell which records are missing.
+        // The checkpoints then show which records are missing.
         let has_lost_folder = folder == Folder::Made
             && !placement.is_new
             && !self.hosting().had_stray(topic_partition);
+
         let open = |existing: bool| {
             // Checkpoints describe the existing log, not a new one created under the same name.
             let known = |offset: Offset| if existing { offset } else { Offset(0) };
@@ -409,6 +407,7 @@ impl ReplicaManager {
         } else {
             Offset(0)
         };
+
         let is_of_deleted_topic = || {
             let metadata = log_directory.partition_metadata(topic_partition);
             matches!(metadata, Ok(Some(metadata)) if was_placed_by(directory, &metadata, placement.metadata_offset))
@@ -442,7 +441,7 @@ impl ReplicaManager {
         })?;
 
         if topic_partition.topic.is_internal() {
-            // The log does not tell which records its coordinator wanted on all disks, and a follower may lack them.
+            // The log does not record which records its coordinator wanted on all disks, and a follower may lack them.
             log.reader()
                 .require_flush_below(log.reader().log_end_offset());
         }
@@ -536,26 +535,23 @@ impl ReplicaManager {
             let log_directory = directory.log_directory();
             let mut unexplained = Vec::new();
             for topic_partition in log_directory.partitions().map_err(storage)? {
-                let metadata =
-                    log_directory
-                        .partition_metadata(&topic_partition)
-                        .map_err(|source| {
-                            if let LogError::Storage { source, .. } = &source {
-                                directory.fail(source);
-                            }
+                let metadata = log_directory.partition_metadata(&topic_partition);
+                let metadata = metadata.map_err(|source| {
+                    if let LogError::Storage { source, .. } = &source {
+                        directory.fail(source);
+                    }
 
-                            StartError::Log {
-                                topic_partition: topic_partition.clone(),
-                                source,
-                            }
-                        })?;
+                    StartError::Log {
+                        topic_partition: topic_partition.clone(),
+                        source,
+                    }
+                })?;
 
                 let topic = image.topic(&topic_partition.topic).filter(|topic| {
                     let partition = topic.partition(topic_partition.partition);
                     let is_same = metadata
                         .as_ref()
                         .is_none_or(|metadata| metadata.belongs_to(topic.id));
-
                     is_same
                         && partition
                             .is_some_and(|partition| partition.replicas.contains(&self.node_id()))
@@ -613,9 +609,9 @@ impl ReplicaManager {
                     }
                     None => {
                         let folder = log_directory.partition_path(&topic_partition);
-                        if !is_partition_folder(&*self.environment().disk, &folder)
-                            .map_err(storage)?
-                        {
+                        let is_partition = is_partition_folder(&*self.environment().disk, &folder)
+                            .map_err(storage)?;
+                        if !is_partition {
                             continue;
                         }
 
@@ -684,17 +680,16 @@ impl ReplicaManager {
     ///
     /// # Errors
     /// The disk's error.
-    pub(crate) async fn set_strays_aside(
+    pub(crate) async fn rename_strays(
         self: &Arc<Self>,
         strays: Vec<(Arc<HostedDirectory>, TopicPartition)>,
     ) -> Result<(), StartError> {
         let manager = Arc::clone(self);
         let job = move || {
             for (directory, topic_partition) in &strays {
-                match manager
-                    .remove_folder(directory, topic_partition, FolderRemoval::Stray)
-                    .map_err(io::Error::from)
-                {
+                let removed =
+                    manager.remove_folder(directory, topic_partition, FolderRemoval::Stray);
+                match removed.map_err(io::Error::from) {
                     Ok(_) => {}
                     // A full disk may have no room for the longer name. The folder does no harm: it names its topic.
                     Err(error) if Fault::of(&error) == Fault::Shortage => {}
@@ -704,18 +699,14 @@ impl ReplicaManager {
 
             for directory in manager.directories() {
                 let log_directory = directory.log_directory();
-                log_directory
-                    .sync_names()
-                    .map_err(|error| manager.storage(directory, error))?;
+                let storage = |error| manager.storage(directory, error);
+                log_directory.sync_names().map_err(storage)?;
                 log_directory
                     .forget_outdated_stray_segments()
-                    .map_err(|error| manager.storage(directory, error))?;
+                    .map_err(storage)?;
 
                 if !log_directory.was_cleanly_shut_down()
-                    && !log_directory
-                        .partitions()
-                        .map_err(|error| manager.storage(directory, error))?
-                        .is_empty()
+                    && !log_directory.partitions().map_err(storage)?.is_empty()
                 {
                     let path = log_directory.path().display();
                     tracing::info!(directory = %path, "recovering a log directory that was not shut down cleanly");
@@ -803,7 +794,7 @@ fn name_some(partitions: &[TopicPartition]) -> String {
 }
 
 /// Warns about partitions whose logs are created although the metadata already knew them. A node that was killed right
-/// after it learned of them has lost nothing. If somebody removed the folders, data is lost, and the operator should
+/// after it learned of them has lost nothing. If the folders were removed, data is lost, and the operator should
 /// know.
 fn warn_of_missing_logs(missing: &[TopicPartition]) {
     if missing.is_empty() {
@@ -813,6 +804,6 @@ fn warn_of_missing_logs(missing: &[TopicPartition]) {
     tracing::warn!(
         count = missing.len(),
         partitions = name_some(missing),
-        "no log found for partitions that the metadata places here: their logs are created anew, without records"
+        "no log found for partitions that the metadata places here: their logs are created again, without records"
     );
 }

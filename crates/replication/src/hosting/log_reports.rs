@@ -55,6 +55,7 @@ impl Partition {
         if self.is_closed() || self.directory().failure().is_some() {
             return Some(OFFLINE);
         }
+
         let (epoch, end) = self.certain_end();
         matches!(*self.role.read(), Role::Idle)
             .then_some((epoch.map_or(-1, |epoch| epoch.0), end.0))

@@ -18,14 +18,14 @@ use crate::hosting::log_opening::{OpenResult, Placement};
 use crate::leading::leader_state::{LeaderState, Leadership};
 use crate::partition::{CloseReason, Partition};
 use crate::removal::folders::{FolderError, FolderRemoval, RemovedFolder};
-use crate::replica_manager::{ReplicaManager, SHORTAGE_PAUSE, StartError};
+use crate::replica_manager::{ReplicaManager, SHORTAGE_DELAY, StartError};
 
-/// How long a log directory may take to tell which partitions it has. Otherwise it gets no new ones.
+/// How long a log directory may take to say which partitions it has. Otherwise it gets no new ones.
 const ANSWER_MAX: Duration = Duration::from_millis(500);
 /// How many logs of new partitions are created at a time in a directory: most of the time is spent in fsync.
 const CREATION_LANES: usize = 8;
-/// The pauses after a shortage of open files or memory.
-const SHORTAGE_BACKOFF: Backoff = Backoff::new(SHORTAGE_PAUSE, SHORTAGE_PAUSE.saturating_mul(32));
+/// The delays after a shortage of open files or memory.
+const SHORTAGE_BACKOFF: Backoff = Backoff::new(SHORTAGE_DELAY, SHORTAGE_DELAY.saturating_mul(32));
 /// How often a start tries to open a log in spite of such a shortage: for half a minute.
 const STARTING_ATTEMPTS_MAX: u32 = 14;
 
@@ -33,8 +33,9 @@ impl ReplicaManager {
     pub(super) fn begin_steps(self: &Arc<Self>, steps: Steps) {
         let runtime = &self.environment().control_runtime;
         let directory = |at: u16| Arc::clone(&self.directories()[usize::from(at)]);
+
         for (at, partitions) in steps.leaving {
-            runtime.spawn(Arc::clone(self).set_partitions_aside(directory(at), partitions));
+            runtime.spawn(Arc::clone(self).remove_all(directory(at), partitions));
         }
 
         for (at, partitions) in steps.following {
@@ -54,15 +55,16 @@ impl ReplicaManager {
         let manager = Arc::clone(&self);
         let following = partitions.clone();
         let follow = move || {
-            following
-                .iter()
-                .for_each(|(partition, placement)| manager.follow(partition, placement))
+            for (partition, placement) in &following {
+                manager.follow(partition, placement);
+            }
         };
 
         // In a directory that has failed, partitions are closed.
         let _ = directory
             .unless_failed(directory.pools().roles.run(follow))
             .await;
+
         let reached =
             |(_, placement): (_, Placement)| (placement.topic_partition.clone(), Some(placement));
         self.advance(partitions.into_iter().map(reached).collect())
@@ -91,7 +93,8 @@ impl ReplicaManager {
             tracing::warn!(%topic_partition, "the replica of a tiered topic stays offline on a broker without remote storage");
         }
 
-        match image.leader.filter(|_| !is_withdrawn) {
+        let leader = if is_withdrawn { None } else { image.leader };
+        match leader {
             Some(leader) if leader != self.node_id() => {
                 let retains_deletes = placement.leader_retains_deletes;
                 let leader_epoch = image.leader_epoch;
@@ -103,7 +106,6 @@ impl ReplicaManager {
                     retains_deletes,
                     was_in_sync,
                 });
-
                 if hands_over {
                     partition.note_hand_over();
                 }
@@ -122,16 +124,13 @@ impl ReplicaManager {
                     min_insync_replicas: placement.config.min_insync_replicas,
                     now: Instant::now(),
                 });
-
                 state.source = placement.source;
                 state.mirror = placement.mirror.clone();
                 state.may_be_behind = partition.may_be_behind(image, placement.has_elr);
                 partition.become_leader(state);
 
-                if placement
-                    .mirror
-                    .as_ref()
-                    .is_some_and(|mirror| mirror.recovery.is_some())
+                if let Some(mirror) = &placement.mirror
+                    && mirror.recovery.is_some()
                 {
                     // The entries of the former log must not vouch for the records that are copied next.
                     self.write_all_checkpoints(partition.directory());
@@ -172,14 +171,17 @@ impl ReplicaManager {
                 .set_in_sync(partition, image.isr.contains(&self.node_id()));
         }
 
-        match image.leader.filter(|_| !partition.lacks_remote_storage()) {
+        if image.leader.is_none() || partition.lacks_remote_storage() {
+            return false;
+        }
+
+        match image.leader {
             Some(leader) if leader != self.node_id() => {
                 let followed = partition
                     .role
                     .read()
                     .follower()
                     .map(|follower| follower.followed);
-
                 followed
                     .is_some_and(|it| (it.leader, it.leader_epoch) == (leader, image.leader_epoch))
             }
@@ -201,8 +203,8 @@ impl ReplicaManager {
         }
     }
 
-    /// Sets the files of closed partitions aside, to be deleted after `file.delete.delay.ms`.
-    async fn set_partitions_aside(
+    /// Renames the folders of closed partitions, and has them deleted after `file.delete.delay.ms`.
+    async fn remove_all(
         self: Arc<Self>,
         directory: Arc<HostedDirectory>,
         gone: Vec<Arc<Partition>>,
@@ -211,13 +213,12 @@ impl ReplicaManager {
             .iter()
             .map(|partition| (partition.topic_partition().clone(), None))
             .collect();
+
         let manager = Arc::clone(&self);
         let at = Arc::clone(&directory);
-        if let Some(set_aside) = self
-            .work_in(&directory, move || manager.set_files_aside(at, &gone))
-            .await
-        {
-            for (delay_ms, folders) in set_aside {
+        let rename = move || manager.rename_for_deletion(at, &gone);
+        if let Some(renamed) = self.work_in(&directory, rename).await {
+            for (delay_ms, folders) in renamed {
                 self.delete_folders_later(&directory, folders, delay_ms);
             }
         }
@@ -226,12 +227,12 @@ impl ReplicaManager {
     }
 
     /// Renames the folders of closed partitions, and returns them by the delay after which they may be deleted. Blocks.
-    fn set_files_aside(
+    fn rename_for_deletion(
         &self,
         directory: Arc<HostedDirectory>,
         gone: &[Arc<Partition>],
     ) -> BTreeMap<i64, Vec<RemovedFolder>> {
-        let mut set_aside: BTreeMap<i64, Vec<RemovedFolder>> = BTreeMap::new();
+        let mut renamed: BTreeMap<i64, Vec<RemovedFolder>> = BTreeMap::new();
         let mut changed = vec![directory];
         for partition in gone {
             partition.release_files();
@@ -253,7 +254,7 @@ impl ReplicaManager {
                 None => FolderRemoval::DeletedTopic(topic_id),
             };
             match self.remove_folder(directory, partition.topic_partition(), removal) {
-                Ok(folder) => set_aside
+                Ok(folder) => renamed
                     .entry(partition.config().file_delete_delay_ms)
                     .or_default()
                     .push(folder),
@@ -269,7 +270,6 @@ impl ReplicaManager {
             let operation = directory.operation();
             let synced = directory.log_directory().sync_names();
             drop(operation);
-
             if let Err(error) = synced {
                 directory.fail(&error);
             }
@@ -278,7 +278,7 @@ impl ReplicaManager {
             self.write_all_checkpoints(directory);
         }
 
-        set_aside
+        renamed
     }
 
     async fn open_all(self: Arc<Self>, placements: Vec<Placement>) {
@@ -289,6 +289,7 @@ impl ReplicaManager {
             CREATION_LANES
         };
         let patience = (!is_starting).then_some(ANSWER_MAX);
+
         self.restore_strays(&placements).await;
 
         let mut by_directory: BTreeMap<u16, Vec<Placement>> = BTreeMap::new();
@@ -333,7 +334,7 @@ impl ReplicaManager {
     async fn on_opened(self: &Arc<Self>, opened: Vec<OpenResult>) {
         let mut reached = Vec::new();
         let mut postponed = Vec::new();
-        let mut pause = SHORTAGE_PAUSE;
+        let mut delay = SHORTAGE_DELAY;
         {
             let mut state = self.hosting().state.lock();
             let State {
@@ -348,7 +349,7 @@ impl ReplicaManager {
             let mut added = Vec::new();
             for (placement, partition) in opened {
                 let topic_partition = placement.topic_partition.clone();
-                // After a stop, there is none.
+                // After a stop, no partition has a change.
                 let Some(change) = changing.get_mut(&topic_partition) else {
                     continue;
                 };
@@ -373,13 +374,12 @@ impl ReplicaManager {
                             && (*phase != Phase::Starting
                                 || change.shortages < STARTING_ATTEMPTS_MAX) =>
                     {
-                        pause = pause.max(SHORTAGE_BACKOFF.pause_after(change.shortages));
+                        delay = delay.max(SHORTAGE_BACKOFF.pause_after(change.shortages));
                         change.shortages += 1;
                         postponed.push((topic_partition, None));
                     }
                     Err(error) => {
                         tracing::error!(%topic_partition, error = &error as &dyn std::error::Error, "cannot open a log");
-
                         if *phase == Phase::Starting {
                             failures.push(error);
                         }
@@ -396,7 +396,7 @@ impl ReplicaManager {
         if !postponed.is_empty() {
             let manager = Arc::downgrade(self);
             self.environment().control_runtime.spawn(async move {
-                tokio::time::sleep(pause).await;
+                tokio::time::sleep(delay).await;
                 if let Some(manager) = manager.upgrade() {
                     manager.advance(postponed).await;
                 }

@@ -1,5 +1,5 @@
-//! Logs that the metadata of a rebuilt quorum lacks. A start sets them aside, and they return if the operator restores
-//! their topic.
+//! Logs that the metadata of a rebuilt quorum lacks. A start renames them as strays, and they return if the operator
+//! restores their topic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +26,8 @@ impl ReplicaManager {
             .collect()
     }
 
-    /// A partition that has left this broker twice has two folders, of which the later one counts.
+    /// Finds the stray logs. A partition that has left this broker twice has two folders, of which the later one
+    /// counts.
     async fn find_strays(self: &Arc<Self>, rebuild: Rebuild) -> Strays {
         let listed = self.ask_directories(None, |_, directory| {
             directory.log_directory().stray_partitions().unwrap_or_else(|error| {
@@ -37,7 +38,7 @@ impl ReplicaManager {
 
         let mut found = Vec::new();
         for (directory, strays) in listed.await {
-            // A log with a later epoch could not continue in that of the rebuild.
+            // A log with a later epoch could not continue in the epoch of the rebuild.
             let strays = strays
                 .into_iter()
                 .flatten()
@@ -54,13 +55,12 @@ impl ReplicaManager {
 
     /// Gives the partitions of restored topics their stray logs, before they are opened.
     pub(crate) async fn restore_strays(self: &Arc<Self>, placements: &[Placement]) {
-        let Some(founding) = placements
+        let awaited = placements
             .iter()
-            .find_map(|placement| placement.awaited_founding)
-        else {
+            .find_map(|placement| placement.awaited_founding);
+        let Some(founding) = awaited else {
             return;
         };
-
         let Some(rebuild) = founding.rebuild() else {
             return;
         };
@@ -75,21 +75,21 @@ impl ReplicaManager {
 
             // The topic has another id than the folder only if the stale metadata uses that one.
             let ids = [founding.restored_topic_id(id), id];
-            let Some((directory, stray)) = ids
+            let found = ids
                 .iter()
-                .find_map(|id| strays.remove(&(*id, topic_partition.partition)))
-            else {
+                .find_map(|id| strays.remove(&(*id, topic_partition.partition)));
+            let Some((directory, stray)) = found else {
                 continue;
             };
 
             let asked = topic_partition.clone();
-            let has_log =
-                self.ask_directories(None, move |_, it| it.log_directory().has_partition(&asked));
-            if has_log
-                .await
+            let answers = self
+                .ask_directories(None, move |_, it| it.log_directory().has_partition(&asked))
+                .await;
+            let may_have_log = answers
                 .iter()
-                .any(|(_, has_log)| !matches!(has_log, Some(Ok(false))))
-            {
+                .any(|(_, has_log)| !matches!(has_log, Some(Ok(false))));
+            if may_have_log {
                 continue;
             }
 

@@ -175,7 +175,7 @@ impl Future for AppendsCompleted {
 
         self.0.waker.register(context.waker());
 
-        // Check again: otherwise a completion between the first check and the registration would wake nobody.
+        // Check again: otherwise a completion between the first check and the registration would wake no task.
         if self.0.is_complete() {
             Poll::Ready(())
         } else {

@@ -91,7 +91,7 @@ impl DelayedAppend {
 #[derive(Default)]
 struct UnflushedAppends {
     unflushed: Vec<DelayedAppend>,
-    /// Those that another thread than their own is writing.
+    /// The appends that a thread other than their own is writing.
     being_written: Vec<Slot>,
 }
 
@@ -107,9 +107,10 @@ struct Slot {
 struct Purgatory {
     /// The epoch in which the leadership began; `None` while this broker does not lead.
     leadership: Option<LeaderEpoch>,
-    /// Complete once they are on disk. Few topics need this, and each partition would pay for it with memory.
+    /// The appends that complete once they are on disk. Few topics need this, and each partition would pay for it with
+    /// memory.
     for_disk: Option<Box<UnflushedAppends>>,
-    /// Complete once they are committed.
+    /// The appends that complete once they are committed.
     for_commit: VecDeque<DelayedAppend>,
 }
 
@@ -194,13 +195,12 @@ impl AppendQueue {
     ) -> bool {
         let end_offset = appended.last_offset.plus(1);
         let waits_for_commit = append.required_acks.waits_for_commit();
-        if end_offset
-            <= if waits_for_commit {
-                progress.high_watermark
-            } else {
-                progress.settled_end
-            }
-        {
+        let reached = if waits_for_commit {
+            progress.high_watermark
+        } else {
+            progress.settled_end
+        };
+        if end_offset <= reached {
             append.completion.complete(append.index, Ok(appended));
             return false;
         }
@@ -218,7 +218,6 @@ impl AppendQueue {
             index,
             ..
         } = append;
-
         completion.note_appended(index, &appended);
 
         let slot = Slot {
@@ -252,26 +251,18 @@ impl AppendQueue {
             return;
         }
 
-        if let Some(UnflushedAppends {
-            unflushed: waiting, ..
-        }) = written.for_disk.as_deref_mut()
-        {
+        if let Some(for_disk) = written.for_disk.as_deref_mut() {
             // A repeated batch has its old, lower offsets, so the list is not always in log order.
-            waiting
+            for_disk
+                .unflushed
                 .extract_if(.., |waiting| waiting.end_offset <= progress.settled_end)
                 .for_each(DelayedAppend::complete);
         }
 
-        while written
-            .for_commit
-            .front()
-            .is_some_and(|waiting| waiting.end_offset <= progress.high_watermark)
-        {
-            written
-                .for_commit
-                .pop_front()
-                .into_iter()
-                .for_each(DelayedAppend::complete);
+        let is_committed =
+            |waiting: &mut DelayedAppend| waiting.end_offset <= progress.high_watermark;
+        while let Some(waiting) = written.for_commit.pop_front_if(is_committed) {
+            waiting.complete();
         }
     }
 }

@@ -23,7 +23,7 @@ use crate::traffic::TopicCount;
 enum Writer {
     /// The task that has queued the batches, or most of them.
     Producer,
-    /// Somebody else. The producers must learn that the leadership has ended even if the write never does.
+    /// Any other task or thread. The producers must learn that the leadership has ended even if the write never does.
     Other,
 }
 
@@ -81,7 +81,8 @@ impl Partition {
         }
     }
 
-    /// A partition has at most one such job in the queue of the pool, however many producers wait.
+    /// Leaves the queued appends to a thread of the log directory. A partition has at most one such job in the queue of
+    /// the pool, however many producers wait.
     fn drain_in_pool(&self) {
         self.refuse_if_closed();
 
@@ -96,17 +97,18 @@ impl Partition {
             this.is_drain_queued.swap(false, Ordering::AcqRel);
 
             // Other partitions may use the thread before the next write.
-            if this
+            let has_more = this
                 .environment
                 .workers
-                .measure(|| this.write_queued(Writer::Other))
-            {
+                .measure(|| this.write_queued(Writer::Other));
+            if has_more {
                 this.drain_in_pool();
             }
         }));
     }
 
-    /// Appends that arrive just after the partition was closed must not wait for a thread that may hang with its disk.
+    /// Refuses the queued appends of a closed partition. Appends that arrive just after the partition was closed must
+    /// not wait for a thread that may hang with its disk.
     fn refuse_if_closed(&self) {
         if self.is_closed() {
             self.refuse_arrived(&self.why_not_appending());
@@ -115,10 +117,9 @@ impl Partition {
 
     /// Refuses the appends that wait for the log.
     pub(crate) fn refuse_arrived(&self, error: &ProduceError) {
-        self.appends
-            .take_arrived()
-            .into_iter()
-            .for_each(|append| self.refuse(append, error.clone()));
+        for append in self.appends.take_arrived() {
+            self.refuse(append, error.clone());
+        }
     }
 
     /// Performs one gathered write, unless another caller holds the log. Returns whether another one has to follow.
@@ -133,9 +134,7 @@ impl Partition {
             if writer == Writer::Other {
                 self.appends.set_being_written(&pending);
             }
-
             self.append(&mut log, pending);
-
             if writer == Writer::Other {
                 self.appends.set_being_written(&[]);
             }
@@ -179,9 +178,9 @@ impl Partition {
 
         let Some((leadership, leader_epoch, insync, required)) = standing else {
             let error = self.why_not_appending();
-            pending
-                .into_iter()
-                .for_each(|append| self.refuse(append, error.clone()));
+            for append in pending {
+                self.refuse(append, error.clone());
+            }
             return;
         };
 
@@ -216,13 +215,13 @@ impl Partition {
         drop(batches);
 
         let needs_flush = may_need_flush && log.needs_flush(now_ms);
-
         if may_need_flush {
             self.flushes
                 .end_writing(needs_flush.then(|| start..self.reader().log_end_offset()));
         }
 
         let rolled = log.take_rolled();
+
         self.traffic()
             .add(TopicCount::ProduceRequests, pending.len());
 
@@ -264,10 +263,10 @@ impl Partition {
             self.wake_followers();
         }
 
-        if appended
+        let has_marker = appended
             .iter()
-            .any(|(append, _)| append.batch.header.is_control())
-        {
+            .any(|(append, _)| append.batch.header.is_control());
+        if has_marker {
             // A marker moves the last stable offset before it is committed itself.
             self.mark();
         }
@@ -286,26 +285,19 @@ impl Partition {
             return ProduceError::Append(Arc::new(AppendError::Storage(Arc::clone(error))));
         }
 
-        ProduceError::NoSpace(
-            format!(
-                "cannot write to {}: {error}",
-                self.directory().path().display()
-            )
-            .into(),
-        )
+        let path = self.directory().path().display();
+        ProduceError::NoSpace(format!("cannot write to {path}: {error}").into())
     }
 
     /// Called once the appends of `leadership` are in the log. Commits what can be committed, and completes the appends
     /// that need not wait any longer.
     fn finish_appends(&self, leadership: LeaderEpoch, appended: Vec<WrittenAppend>) {
-        let Some(progress) = self
-            .advance_high_watermark()
-            .filter(|progress| progress.leadership == leadership)
-        else {
+        let progress = self.advance_high_watermark();
+        let Some(progress) = progress.filter(|progress| progress.leadership == leadership) else {
             let error = self.why_not_appending();
-            appended
-                .into_iter()
-                .for_each(|(append, _)| self.refuse(append, error.clone()));
+            for (append, _) in appended {
+                self.refuse(append, error.clone());
+            }
             return;
         };
 

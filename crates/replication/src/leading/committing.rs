@@ -75,9 +75,9 @@ impl Partition {
     /// replica has not flushed yet. The partition's watchers are woken when it rises.
     ///
     /// # Errors
-    /// Those of [`Self::committed_in`].
+    /// The same as for [`Self::committed_in`].
     pub fn flushed_in(&self, epoch: LeaderEpoch) -> Result<Offset, PartitionError> {
-        // Read first: a replica that has a committed record has told by then whether it is on its disk.
+        // Read first: a replica that has a committed record has reported by then whether it is on its disk.
         let committed = self.committed_in(epoch)?;
         let of_followers = self.role.read().leader().map(LeaderState::unflushed_offset);
         let of_followers = of_followers.ok_or(PartitionError::NotLeader)?;
@@ -96,7 +96,6 @@ impl Partition {
         let settled_end = self.flushes.settled_end(self.reader().log_end_offset());
         let replicated_end = leader.high_watermark(settled_end).unwrap_or(Offset(0));
         let committed = self.offsets.commit(replicated_end);
-
         let progress = Progress {
             leadership: leader.leading_since(),
             high_watermark: self.high_watermark(),
@@ -126,6 +125,7 @@ impl Partition {
         if let Some(leader) = self.role.write().leader_mut() {
             leader.update_replicas(partition_epoch, replicas, isr);
         }
+
         self.wake_watchers();
         self.advance_high_watermark();
     }
@@ -149,11 +149,8 @@ impl Partition {
             );
 
             // Under the same lock as the high watermark: see the rule.
-            (
-                was_idle,
-                has_awaited_change,
-                leader.propose_expansion(fetch.follower, self.high_watermark()),
-            )
+            let proposal = leader.propose_expansion(fetch.follower, self.high_watermark());
+            (was_idle, has_awaited_change, proposal)
         };
 
         self.advance_high_watermark();
@@ -196,6 +193,7 @@ impl Partition {
         if let Some(leader) = self.role.write().leader_mut() {
             leader.on_isr_changed(leader_epoch, partition_epoch, isr);
         }
+
         self.wake_watchers();
         self.advance_high_watermark();
     }
@@ -205,18 +203,19 @@ impl Partition {
         if let Some(leader) = self.role.write().leader_mut() {
             leader.on_isr_refused(proposal);
         }
+
         self.wake_watchers();
         self.advance_high_watermark();
     }
 
     /// Stops waiting for a broker that is fenced or shutting down.
     pub(crate) fn on_broker_gone(&self, broker: BrokerId) {
-        if self
+        let was_awaited = self
             .role
             .write()
             .leader_mut()
-            .is_some_and(|leader| leader.on_broker_gone(broker))
-        {
+            .is_some_and(|leader| leader.on_broker_gone(broker));
+        if was_awaited {
             self.advance_high_watermark();
         }
     }

@@ -1,7 +1,7 @@
 //! The partitions of a fetch session that have no news, so that its requests need not visit them.
 //!
-//! The first change of an idle partition marks it, and its owner visits it again from then on. A session that nobody
-//! uses any more therefore costs each partition one mark. A missed mark would leave a partition stuck, so builds with
+//! The first change of an idle partition marks it, and its owner visits it again from then on. A session that is no
+//! longer used therefore costs each partition one mark. A missed mark would leave a partition stuck, so builds with
 //! debug assertions check all idle partitions at every request.
 
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ const MARK_DELAY_MAX: Duration = Duration::from_secs(5);
 pub struct IdlePartitions<T> {
     waiter: Arc<FetchWaiter>,
     follower: Option<IdleFollower>,
-    /// A session that is no longer used must not keep deleted partitions in memory.
+    /// The partitions, held weakly: a session that is no longer used must not keep deleted partitions in memory.
     partitions: BTreeMap<PartitionKey, (Weak<Partition>, T)>,
     /// When partitions were first found to have news but no mark.
     unmarked_since: BTreeMap<PartitionKey, Instant>,
@@ -38,8 +38,8 @@ impl<T> Default for IdlePartitions<T> {
 }
 
 impl<T> IdlePartitions<T> {
-    /// `follower` is the broker that fetches the partitions from this one, with its epoch. `None` for all other
-    /// sessions.
+    /// Creates an empty set. `follower` is the broker that fetches the partitions from this one, with its epoch. `None`
+    /// for all other sessions.
     #[must_use]
     pub fn new(follower: Option<(BrokerId, Option<BrokerEpoch>)>) -> Self {
         let awaited = if follower.is_some() {
@@ -68,7 +68,7 @@ impl<T> IdlePartitions<T> {
         self.partitions.is_empty()
     }
 
-    /// Is woken by every mark.
+    /// The waiter that every mark wakes.
     #[must_use]
     pub fn waiter(&self) -> &Arc<FetchWaiter> {
         &self.waiter
@@ -84,12 +84,8 @@ impl<T> IdlePartitions<T> {
     ) -> bool {
         partition.watch(&self.waiter);
 
-        if !is_idle()
-            || self
-                .follower
-                .as_ref()
-                .is_some_and(|follower| !partition.begin_idleness(follower))
-        {
+        let begin_idleness = |follower: &IdleFollower| partition.begin_idleness(follower);
+        if !is_idle() || !self.follower.as_ref().is_none_or(begin_idleness) {
             partition.unwatch(&self.waiter);
             return false;
         }

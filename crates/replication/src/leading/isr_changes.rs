@@ -24,7 +24,7 @@ const RETRY: Duration = Duration::from_millis(50);
 
 type PartitionProposal = (Arc<Partition>, IsrProposal);
 
-/// Proposals for the controller. Those made while a request is in flight are sent together in the next one.
+/// Proposals for the controller. Proposals made while a request is in flight are sent together in the next one.
 #[derive(Debug, Default)]
 pub(crate) struct IsrChanges {
     waiting: Mutex<BTreeMap<PartitionKey, PartitionProposal>>,
@@ -92,13 +92,9 @@ fn request(proposed: &BTreeMap<PartitionKey, PartitionProposal>) -> AlterPartiti
             ..PartitionData::default()
         };
 
-        match request
-            .topics
-            .last_mut()
-            .filter(|last| last.topic_id == topic.0)
-        {
-            Some(last) => last.partitions.push(partition),
-            None => request.topics.push(TopicData {
+        match request.topics.last_mut() {
+            Some(last) if last.topic_id == topic.0 => last.partitions.push(partition),
+            _ => request.topics.push(TopicData {
                 topic_id: topic.0,
                 partitions: vec![partition],
             }),
@@ -119,9 +115,8 @@ fn settle(
                 TopicId(topic.topic_id),
                 PartitionIndex(answer.partition_index),
             );
-            if proposed
-                .get(&key)
-                .is_some_and(|(partition, proposal)| settle_one(partition, proposal, answer))
+            if let Some((partition, proposal)) = proposed.get(&key)
+                && settle_one(partition, proposal, answer)
             {
                 proposed.remove(&key);
             }
@@ -137,7 +132,6 @@ fn settle_one(
     answer: &alter_partition_response::PartitionData,
 ) -> bool {
     let topic_partition = partition.topic_partition();
-
     match ErrorCode::from_code(answer.error_code) {
         Some(ErrorCode::None) => {
             let isr: Vec<BrokerId> = answer.isr.iter().copied().map(BrokerId).collect();

@@ -18,7 +18,7 @@ use crate::leading::record_source::{MirrorLeadership, RecordSource};
 pub struct FollowerFetch {
     /// The follower.
     pub follower: BrokerId,
-    /// The leader epoch that it follows, if the request contains it.
+    /// The leader epoch that the follower follows, if the request contains it.
     pub leader_epoch: Option<LeaderEpoch>,
     /// The epoch of the registration that sent the fetch, if the request contains it.
     pub broker_epoch: Option<BrokerEpoch>,
@@ -68,7 +68,7 @@ impl LastFetch {
     }
 }
 
-/// Equal if they belong to the same session.
+/// Two times are equal if they belong to the same session.
 impl PartialEq for LastFetch {
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
@@ -102,7 +102,8 @@ struct Follower {
     end: Option<Offset>,
     /// The first offset of the follower's log.
     log_start: Option<Offset>,
-    /// Boxed, because it is rare and each partition would pay for it with memory.
+    /// The flush that the follower has not finished. It is boxed, because it is rare and each partition would pay for
+    /// it with memory.
     pending_flush: Option<Box<PendingFlush>>,
     broker_epoch: Option<BrokerEpoch>,
     /// The last time at which the follower had all records that the leader had then.
@@ -114,7 +115,8 @@ struct Follower {
     is_joining: bool,
     /// The time of its last fetch from outside the ISR.
     catching_up_at: Option<Instant>,
-    /// While the partition is idle in its session, each request counts as a fetch that has found it caught up.
+    /// The session in which the partition is idle. While the partition is idle in its session, each request counts as a
+    /// fetch that has found it caught up.
     idle_in: Option<LastFetch>,
 }
 
@@ -174,11 +176,11 @@ impl Follower {
 /// How far a follower is behind its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FollowerLag {
-    /// The number of offsets that it lacks.
+    /// The number of offsets that the follower lacks.
     pub records: i64,
-    /// The time since it last had all records. `None` if it never had them in this leader epoch.
+    /// The time since the follower last had all records. `None` if it never had them in this leader epoch.
     pub since_caught_up: Option<Duration>,
-    /// The time since its last fetch.
+    /// The time since the follower's last fetch.
     pub since_fetch: Duration,
 }
 
@@ -218,7 +220,7 @@ pub struct LeaderState {
     pub(crate) source: RecordSource,
     /// Whether an earlier leader may have committed, and uploaded, records that this one lacks.
     pub(crate) may_be_behind: bool,
-    /// `None` unless the topic is or was mirrored.
+    /// The state of the mirror, or `None` unless the topic is or was mirrored.
     pub(crate) mirror: Option<Box<MirrorLeadership>>,
 }
 
@@ -439,9 +441,8 @@ impl LeaderState {
         now: Instant,
         lag_max: Duration,
     ) -> bool {
-        if fetch
-            .leader_epoch
-            .is_some_and(|epoch| epoch != self.leader_epoch)
+        if let Some(epoch) = fetch.leader_epoch
+            && epoch != self.leader_epoch
         {
             return false;
         }
@@ -510,9 +511,8 @@ impl LeaderState {
 
     /// Reverses [`Self::begin_idleness`]. The requests until now still count.
     pub(crate) fn end_idleness(&mut self, idle: &IdleFollower) {
-        if let Some(follower) = self
-            .follower_mut(idle.id)
-            .filter(|it| it.idle_in.as_ref() == Some(&idle.last_fetch))
+        if let Some(follower) = self.follower_mut(idle.id)
+            && follower.idle_in.as_ref() == Some(&idle.last_fetch)
         {
             follower.end_idleness();
         }
@@ -554,12 +554,10 @@ impl LeaderState {
         now: Instant,
         lag_max: Duration,
     ) -> Option<IsrProposal> {
-        for follower in self
-            .followers
-            .iter_mut()
-            .filter(|follower| follower.is_joining)
-        {
-            follower.is_joining = follower.is_caught_up(log_end_offset, now, lag_max);
+        for follower in &mut self.followers {
+            if follower.is_joining {
+                follower.is_joining = follower.is_caught_up(log_end_offset, now, lag_max);
+            }
         }
 
         if self.proposed.is_some() {
@@ -663,12 +661,11 @@ impl LeaderState {
     /// because too few replicas are in sync or one of them has not fetched in this epoch.
     #[must_use]
     pub fn high_watermark(&self, log_end_offset: Offset) -> Option<Offset> {
-        if !self.has_enough_insync_replicas()
-            || self
-                .mirror
-                .as_ref()
-                .is_some_and(|mirror| mirror.holds_high_watermark)
-        {
+        let is_held = self
+            .mirror
+            .as_ref()
+            .is_some_and(|mirror| mirror.holds_high_watermark);
+        if !self.has_enough_insync_replicas() || is_held {
             return None;
         }
 

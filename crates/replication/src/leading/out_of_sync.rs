@@ -20,24 +20,24 @@ use crate::replica_manager::ReplicaManager;
 use crate::traffic::throttle::Throttle;
 
 /// A follower that works fetches more often than this, unless `replica.fetch.wait.max.ms` is far above its default.
-const FETCH_PAUSE_MAX: Duration = Duration::from_secs(5);
+const FETCH_INTERVAL_MAX: Duration = Duration::from_secs(5);
 
 /// What this broker knows about a replica that is not in the ISR.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OutOfSyncReplica {
-    /// The index of its partition.
+    /// The index of the replica's partition.
     pub index: PartitionIndex,
-    /// Its broker.
+    /// The replica's broker.
     pub broker: BrokerId,
-    /// The leader of its partition.
+    /// The leader of the replica's partition.
     pub leader: Option<BrokerId>,
-    /// Whether a reassignment is adding it.
+    /// Whether a reassignment is adding the replica.
     pub is_being_added: bool,
     /// The cause, as far as this broker knows it.
     pub cause: OutOfSyncCause,
-    /// The error behind the cause. It may contain paths and addresses.
+    /// The error that explains the cause. It may contain paths and addresses.
     pub detail: Option<String>,
-    /// `None` unless this broker leads, and the replica has fetched from it.
+    /// How far the replica lags. `None` unless this broker leads, and the replica has fetched from it.
     pub lag: Option<FollowerLag>,
 }
 
@@ -47,7 +47,6 @@ impl ReplicaManager {
     #[must_use]
     pub fn out_of_sync_replicas(&self, image: &Image, topic: &TopicImage) -> Vec<OutOfSyncReplica> {
         let own = self.node_id();
-
         let first_live = || {
             image
                 .brokers()
@@ -57,19 +56,18 @@ impl ReplicaManager {
         };
 
         let mut found = Vec::new();
-        for (index, placed) in topic
-            .partitions()
-            .filter(|(_, placed)| placed.isr.len() < placed.replicas.len())
-        {
+        for (index, placed) in topic.partitions() {
+            if placed.isr.len() >= placed.replicas.len() {
+                continue;
+            }
+
             let hosted = self
                 .topic_by_id(topic.id)
                 .and_then(|hosted| hosted.partition(index).cloned());
             let reports_all = placed.leader.or_else(first_live) == Some(own);
-            for &broker in placed
-                .replicas
-                .iter()
-                .filter(|id| !placed.isr.contains(id) && (reports_all || **id == own))
-            {
+            let is_reported =
+                |id: &&BrokerId| !placed.isr.contains(id) && (reports_all || **id == own);
+            for &broker in placed.replicas.iter().filter(is_reported) {
                 let lag = hosted.as_ref().and_then(|partition| {
                     partition.role.read().leader()?.lag_of(
                         broker,
@@ -88,11 +86,9 @@ impl ReplicaManager {
                         let is_throttled = hosted
                             .as_ref()
                             .is_some_and(|it| limits(self.leader_throttle(), it));
-                        (
-                            cause_in_metadata(image, placed, broker)
-                                .unwrap_or_else(|| cause_in_fetches(lag, is_throttled)),
-                            None,
-                        )
+                        let cause = cause_in_metadata(image, placed, broker)
+                            .unwrap_or_else(|| cause_in_fetches(lag, is_throttled));
+                        (cause, None)
                     }
                 };
 
@@ -121,12 +117,8 @@ impl ReplicaManager {
             .topics()
             .filter_map(|topic| self.topic_by_id(topic.id))
         {
-            found.extend(
-                hosted
-                    .partitions()
-                    .filter(|it| it.has_lost_files())
-                    .map(|it| it.topic_partition().clone()),
-            );
+            let offline = hosted.partitions().filter(|it| it.has_lost_files());
+            found.extend(offline.map(|it| it.topic_partition().clone()));
         }
 
         found
@@ -144,7 +136,6 @@ impl ReplicaManager {
         if partition.has_lost_files() {
             return (OutOfSyncCause::FilesLost, None);
         }
-
         if partition.waits_for_space() {
             return (
                 OutOfSyncCause::DiskFull,
@@ -164,7 +155,7 @@ impl ReplicaManager {
             }
             None if partition.is_resyncing() => (
                 OutOfSyncCause::CatchingUp,
-                Some("it copies the compacted partition anew".to_owned()),
+                Some("it copies the compacted partition again".to_owned()),
             ),
             // The metadata would suggest a full disk.
             None if partition.reader().has_unreadable_records() => {
@@ -212,7 +203,7 @@ fn cause_in_metadata(
 
 /// What a leader concludes from the fetches of a follower.
 fn cause_in_fetches(lag: Option<FollowerLag>, is_throttled: bool) -> OutOfSyncCause {
-    match lag.filter(|lag| lag.since_fetch <= FETCH_PAUSE_MAX) {
+    match lag.filter(|lag| lag.since_fetch <= FETCH_INTERVAL_MAX) {
         None => OutOfSyncCause::NotFetching,
         Some(FollowerLag { records: 0, .. }) => OutOfSyncCause::Joining,
         Some(_) if is_throttled => OutOfSyncCause::Throttled,

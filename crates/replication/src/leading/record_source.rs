@@ -92,15 +92,15 @@ impl MirrorLeadership {
 /// Why clients cannot change the records of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadOnly {
-    /// It follows another cluster.
+    /// The topic follows another cluster.
     #[error(
         "The topic is a read-only mirror. Write to its source, or stop the mirror with `dohle mirror stop`."
     )]
     Mirror,
-    /// It is about to admit producers.
+    /// The topic is about to admit producers.
     #[error("The mirror of this topic is stopping.")]
     Stopping,
-    /// Another cluster takes it over.
+    /// Another cluster takes the topic over.
     #[error(
         "The topic is read-only for a cut-over to its mirror. `dohle mirror writable` admits producers again."
     )]
@@ -151,9 +151,9 @@ impl LeaderState {
         records.for_each(|append| refuse(append, ProduceError::ReadOnly(reason)));
 
         if reason != ReadOnly::CutOver {
-            pending
-                .drain(..)
-                .for_each(|marker| marker.completion.complete(marker.index, Ok(DROPPED_MARKER)));
+            for marker in pending.drain(..) {
+                marker.completion.complete(marker.index, Ok(DROPPED_MARKER));
+            }
         }
     }
 }

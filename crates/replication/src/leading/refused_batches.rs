@@ -1,6 +1,6 @@
 //! Keeps the batches of a producer from overtaking one that has failed with a transient error.
 //!
-//! The error may wait for seconds behind an earlier response of its connection, while the producer sends on. If the
+//! The error may wait for seconds for an earlier response of its connection, while the producer sends on. If the
 //! partition recovers meanwhile, the next batch would be out of order. librdkafka then raises its epoch, and writes all
 //! unacknowledged batches a second time. From an unknown producer, the next batch would even be accepted, and
 //! librdkafka would report both as delivered. So the next batch gets a transient error, too, and the producer sends
@@ -8,9 +8,9 @@
 //! have given up the earlier ones.
 //!
 //! **Only a batch that has failed on this broker is a reason to refuse another one.** A refusal is not harmless:
-//! KafkaJS takes back the sequences of all partitions in the request, and its next records pass for duplicates. So the
-//! broker notes every such failure, also of a partition that it does not host yet, and of a batch that is in the log
-//! when the leadership ends, because that one may be truncated.
+//! KafkaJS takes back the sequences of all partitions in the request, and its next records are mistaken for duplicates.
+//! So the broker notes every such failure, also of a partition that it does not host yet, and of a batch that is in the
+//! log when the leadership ends, because that one may be truncated.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -31,7 +31,8 @@ use crate::replica_manager::ReplicaManager;
 const AWAITED_MAX: Duration = Duration::from_secs(60);
 /// The least time between two searches for expired refusals.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
-/// So many refusals take 2 to 5 MB. Further ones are not remembered, and the broker warns of that.
+/// The most refusals that are remembered. They take 2 to 5 MB. Further ones are not remembered, and the broker warns of
+/// that.
 const REFUSALS_MAX: usize = 10_000;
 
 /// A topic as a Produce request names it. The broker may not know it yet.
@@ -63,7 +64,7 @@ impl BatchSequence {
     }
 }
 
-/// The error for the batches behind one that has got `error`. `None` if the producer does not send that one again.
+/// The error for the batches after one that has got `error`. `None` if the producer does not send that one again.
 fn error_for_later_batches(error: ErrorCode) -> Option<ErrorCode> {
     match error {
         // When a later batch reaches the log, the topic is known.
@@ -138,7 +139,7 @@ impl RefusedBatches {
         }
     }
 
-    /// Returns the error for a batch that was sent behind a refused one. Any other batch ends the producer's refusal.
+    /// Returns the error for a batch that was sent after a refused one. Any other batch ends the producer's refusal.
     fn check(
         &mut self,
         key: &RefusalKey,
@@ -146,11 +147,11 @@ impl RefusedBatches {
         header: &BatchHeader,
     ) -> Option<ErrorCode> {
         let refusal = self.refusals.get_mut(key)?;
-        let is_behind = refusal.batch.epoch == header.producer_epoch
+        let is_later = refusal.batch.epoch == header.producer_epoch
             && precedes(refusal.batch.base_sequence, header.base_sequence);
 
         // The predecessor may have stayed in the log, or another leader may have written it.
-        if is_behind && !log.has_predecessor_of(header) {
+        if is_later && !log.has_predecessor_of(header) {
             refusal.batch.base_sequence = header.base_sequence;
             return Some(refusal.error);
         }
@@ -222,7 +223,6 @@ impl Partition {
             batch,
             error,
         );
-
         self.may_have_refusals.store(true, Ordering::Release);
     }
 
@@ -232,7 +232,7 @@ impl Partition {
         append.refuse(error);
     }
 
-    /// Refuses those of `pending` that were sent behind a refused batch.
+    /// Refuses the appends in `pending` that were sent after a refused batch.
     pub(crate) fn refuse_overtaking(&self, log: &PartitionLog, pending: &mut Vec<PendingAppend>) {
         if !self.may_have_refusals.load(Ordering::Acquire) {
             return;
@@ -242,13 +242,13 @@ impl Partition {
             RequestedTopic::Id(self.topic_id()),
             RequestedTopic::Name(self.topic_partition().topic.clone()),
         ];
+
         let mut refused = self.directory().shared.refused_batches.lock();
         refused.expire(Instant::now());
 
         for append in std::mem::take(pending) {
             let header = &append.batch.header;
             let mut error = None;
-
             if let Some(batch) = BatchSequence::of(header) {
                 for topic in &topics {
                     let key = (topic.clone(), self.index(), batch.producer_id);

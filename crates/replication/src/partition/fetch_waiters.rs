@@ -94,15 +94,15 @@ impl FetchWaiter {
     }
 
     fn kinds(&self) -> u8 {
-        self.awaited as u8
-            | if matches!(self.wakeup, Wakeup::Notify) {
-                0
-            } else {
-                MARKS
-            }
+        let marks = if matches!(self.wakeup, Wakeup::Notify) {
+            0
+        } else {
+            MARKS
+        };
+        self.awaited as u8 | marks
     }
 
-    /// Returns whether it stays registered.
+    /// Wakes the waiter. Returns whether it stays registered.
     fn wake(&self, partition: PartitionKey) -> bool {
         match &self.wakeup {
             Wakeup::Notify => self.notify.notify_one(),
@@ -126,7 +126,7 @@ const KEPT_CAPACITY: usize = 64;
 pub(crate) struct FetchWaiters {
     /// The kinds of fetches that `waiting` may contain, so that a partition without waiters costs only one load.
     kinds: AtomicU8,
-    /// Ordered by id. Most partitions have so few waiters that the list fits into one cache line.
+    /// The waiters, ordered by id. Most partitions have so few waiters that the list fits into one cache line.
     waiting: Mutex<Vec<(u64, Arc<FetchWaiter>)>>,
 }
 
@@ -175,7 +175,6 @@ impl FetchWaiters {
 
     fn wake(&self, kinds: u8, partition: PartitionKey) {
         fence(Ordering::SeqCst);
-
         if self.kinds.load(Ordering::Relaxed) & kinds == 0 {
             return;
         }

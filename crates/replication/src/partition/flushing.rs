@@ -4,9 +4,9 @@
 //! A coordinator's flush holds back no record. Followers go on fetching, and tell the leader what is not on their disks
 //! yet. Only the coordinator's replies that need the flush wait, for [`Partition::flushed_in`].
 //!
-//! The topic's settings hold records back. Which of them still have to be flushed depends on the log, not on the role of this broker: records that a follower
-//! has copied must be flushed before they count as replicated, and also before a leader commits them if this broker
-//! leads meanwhile. Truncation ends it for the records that it removes.
+//! The topic's settings hold records back. Which of them still have to be flushed depends on the log, not on the role
+//! of this broker: records that a follower has copied must be flushed before they count as replicated, and also before
+//! a leader commits them if this broker leads meanwhile. Truncation ends it for the records that it removes.
 //!
 //! A partition has at most one flush that is running or queued, so that a slow disk does not take all threads for
 //! blocking work. Records written meanwhile share the next flush.
@@ -21,7 +21,7 @@ use dohle_seams::{Fault, OffloadExt};
 use parking_lot::Mutex;
 
 use crate::partition::Partition;
-use crate::replica_manager::SHORTAGE_PAUSE;
+use crate::replica_manager::SHORTAGE_DELAY;
 
 /// No offset of a record reaches this.
 const NOWHERE: Offset = Offset(i64::MAX);
@@ -31,12 +31,13 @@ const NOWHERE: Offset = Offset(i64::MAX);
 struct State {
     /// Whether a flush is running or queued.
     is_scheduled: bool,
-    /// Whether another one has to follow it.
+    /// Whether another flush has to follow the current one.
     is_wanted: bool,
     /// Records from here on must not be committed before everything below `held_until` is on disk. `NOWHERE` if none
     /// wait.
     held_from: Offset,
-    /// `NOWHERE` while batches are being written that may need a flush, and nothing else waits for one.
+    /// The end of the records that have to be on disk. It is `NOWHERE` while batches are being written that may need a
+    /// flush, and nothing else waits for one.
     held_until: Offset,
 }
 
@@ -76,7 +77,6 @@ impl Flushes {
     /// Ends the uncertainty: `unflushed` are the written records, if they have to be on disk before they count.
     pub(crate) fn end_writing(&self, unflushed: Option<Range<Offset>>) {
         let mut state = self.0.lock();
-
         if let Some(Range { start, end }) = unflushed.filter(|unflushed| !unflushed.is_empty()) {
             state.held_from = state.held_from.min(start);
             state.held_until = end;
@@ -155,8 +155,8 @@ impl Partition {
             self.with_open_log(PartitionLog::on_flush_failed);
             self.fail(error);
         })?;
-        let was_requested = self.reader().unflushed_offset().is_some();
 
+        let was_requested = self.reader().unflushed_offset().is_some();
         let has_settled = self.with_open_log(|log| {
             log.on_flushed(flushed);
             // Under the log's lock, so that no truncation comes in between.
@@ -216,7 +216,7 @@ impl Partition {
             Err(error) if Fault::of(&error) == Fault::Shortage && !self.is_closed() => {
                 let this = Arc::clone(self);
                 self.environment.control_runtime.spawn(async move {
-                    tokio::time::sleep(SHORTAGE_PAUSE).await;
+                    tokio::time::sleep(SHORTAGE_DELAY).await;
                     this.queue_flush();
                 });
             }

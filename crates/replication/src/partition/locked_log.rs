@@ -16,7 +16,8 @@ use crate::directories::hosted_directory::Checkpoint;
 pub(crate) struct LockedLog<'a> {
     partition: &'a Partition,
     log: Option<MutexGuard<'a, PartitionLog>>,
-    /// When the lock was taken. Whatever moves the start is news for the partition's fetch sessions.
+    /// The log start offset when the lock was taken. Whatever moves the start is news for the partition's fetch
+    /// sessions.
     log_start_offset: Offset,
     has_moved_high_watermark: bool,
     has_gone_back: bool,

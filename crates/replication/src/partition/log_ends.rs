@@ -14,7 +14,7 @@ use crate::partition::Partition;
 
 /// How often the ends of all logs are noted.
 pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
-/// Samples per partition. The older they are, the further apart they lie.
+/// The most samples per partition. The older they are, the further apart they lie.
 const SAMPLES_MAX: usize = 32;
 /// A timestamp that misses the samples by less comes from a good clock, and a producer that has waited a little.
 const TIMESTAMP_ERROR_MAX: Duration = Duration::from_secs(10);
@@ -76,7 +76,8 @@ impl Growth {
 
         let most = now.duration_since(before.at);
         if let Some(age) = by_timestamp
-            .filter(|age| *age + TIMESTAMP_ERROR_MAX >= least && *age <= most + TIMESTAMP_ERROR_MAX)
+            && age + TIMESTAMP_ERROR_MAX >= least
+            && age <= most + TIMESTAMP_ERROR_MAX
         {
             // A follower gets a record a little after its leader, so the record may be older than `most`.
             return Some(age.max(least));
@@ -106,10 +107,13 @@ impl LogEnds {
 
         if !is_in_sync {
             all.remove(&partition.key());
-        } else if !all
+            return;
+        }
+
+        let is_known = all
             .get(&partition.key())
-            .is_some_and(|(known, _)| known.ptr_eq(&partition.this))
-        {
+            .is_some_and(|(known, _)| known.ptr_eq(&partition.this));
+        if !is_known {
             let first = Sample {
                 at: Instant::now(),
                 end: partition.reader().log_end_offset(),
@@ -126,12 +130,12 @@ impl LogEnds {
         let mut all = self.0.lock();
         let now = Instant::now();
         all.retain(|_, (partition, growth)| {
-            let Some(partition) = partition
-                .upgrade()
-                .filter(|partition| !partition.is_closed())
-            else {
+            let Some(partition) = partition.upgrade() else {
                 return false;
             };
+            if partition.is_closed() {
+                return false;
+            }
 
             growth.note(now, partition.reader().log_end_offset());
             true
@@ -292,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn truncated_log_begins_anew() {
+    fn truncated_log_begins_again() {
         let start = Instant::now();
         let mut growth = steady(start, 10);
         growth.note(start + 10 * SAMPLE_INTERVAL, Offset(50));

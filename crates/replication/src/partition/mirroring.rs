@@ -15,7 +15,7 @@ use crate::leading::record_source::{MirrorLeadership, RecordSource};
 use crate::partition::locked_log::LockedLog;
 use crate::partition::{Partition, PartitionError};
 use crate::removal::{Removal, RemovalError};
-use crate::replica_manager::SHORTAGE_PAUSE;
+use crate::replica_manager::SHORTAGE_DELAY;
 use crate::traffic::TopicCount;
 
 /// The state of a mirror's log on which a change is based.
@@ -78,23 +78,25 @@ impl Partition {
             .map(LeaderState::leader_epoch)
     }
 
-    /// `None` unless this broker leads, and the topic is or was mirrored.
+    /// The progress of the mirror. `None` unless this broker leads, and the topic is or was mirrored.
     #[must_use]
     pub fn mirror_progress(&self) -> Option<MirrorProgress> {
         let role = self.role.read();
         let reader = self.reader();
-        let (leader, mirror) = role
-            .leader()
-            .and_then(|leader| Some((leader, leader.mirror.as_ref()?)))?;
+        let leader = role.leader()?;
+        let mirror = leader.mirror.as_ref()?;
+
         let committed = self.high_watermark();
         let is_copying = leader.source == RecordSource::Mirror;
 
         // A log that restarts at the start of its source takes the high watermark along, ahead of its followers.
         let stable = reader.last_stable_offset(committed);
         let replicated = leader.high_watermark(committed);
-        let own_start = reader
-            .end_offset_for_epoch(LeaderEpoch(mirror.base_epoch.0 - 1))
-            .filter(|_| !is_copying);
+        let own_start = if is_copying {
+            None
+        } else {
+            reader.end_offset_for_epoch(LeaderEpoch(mirror.base_epoch.0 - 1))
+        };
 
         Some(MirrorProgress {
             leader_epoch: leader.leader_epoch(),
@@ -167,8 +169,9 @@ impl Partition {
                 );
                 bytes.map_err(|error| reader.slice_error(last, error))
             });
+        let bytes = bytes.map_err(|error| self.read_error(error))?;
 
-        Ok(BatchHeader::decode(&bytes.map_err(|error| self.read_error(error))?).ok())
+        Ok(BatchHeader::decode(&bytes).ok())
     }
 
     /// Appends whole batches of the source, whose high watermark is `source_end`. Returns the new end.
@@ -234,7 +237,8 @@ impl Partition {
     }
 
     /// Keeps all records, and continues at `end`, which lies beyond them. See [`PartitionLog::placeholders`], which
-    /// have `epoch`, or else that of the last record. Returns the new end, or `None` if that is impossible. Blocks.
+    /// have `epoch`, or else the epoch of the last record. Returns the new end, or `None` if that is impossible.
+    /// Blocks.
     ///
     /// # Errors
     /// See [`MirrorError`].
@@ -276,7 +280,6 @@ impl Partition {
     ) -> Result<Offset, MirrorError> {
         // The lock keeps another epoch from beginning.
         let mut log = self.lock_log();
-
         if self.mirror_epoch() != Some(at.leader_epoch) || self.reader().log_end_offset() != at.end
         {
             return Err(MirrorError::Outdated);
@@ -316,11 +319,8 @@ impl Partition {
     }
 
     fn change_mirror(&self, change: impl FnOnce(&mut MirrorLeadership)) {
-        if let Some(mirror) = self
-            .role
-            .write()
-            .leader_mut()
-            .and_then(|leader| leader.mirror.as_mut())
+        if let Some(leader) = self.role.write().leader_mut()
+            && let Some(mirror) = &mut leader.mirror
         {
             change(mirror);
         }
@@ -334,12 +334,9 @@ impl Partition {
         };
 
         let is_compacted = self.config().cleanup_policy.compact;
-        let recovery = mirror
-            .recovery
-            .take()
-            .filter(|_| self.restoring_epoch().is_none());
-        if let Some((cause, offset)) =
-            recovery.filter(|it| !it.0.keeps_records(mirror.has_own_retention, is_compacted))
+        if let Some((cause, offset)) = mirror.recovery.take()
+            && self.restoring_epoch().is_none()
+            && !cause.keeps_records(mirror.has_own_retention, is_compacted)
         {
             // The high watermark may go back, which ends all that has relied on it.
             self.resign();
@@ -347,7 +344,6 @@ impl Partition {
         }
 
         mirror.lacks_reset = self.lacks_reset(log, state.source, mirror);
-
         if mirror.lacks_reset {
             // The followers of the former epoch may be ahead, and must not commit the reset.
             self.change_mirror(|former| former.holds_high_watermark = true);
@@ -404,16 +400,14 @@ impl Partition {
         let (_, end) = self
             .reader()
             .end_offset_for_epoch(LeaderEpoch(base_epoch.0 - 1))?;
-        self.reader()
-            .leader_epoch_at(end.plus(-1))
-            .filter(|epoch| *epoch < base_epoch)
-            .map(|_| end)
+        let last_epoch = self.reader().leader_epoch_at(end.plus(-1))?;
+        (last_epoch < base_epoch).then_some(end)
     }
 
     fn recover_mirror(&self, log: &mut LockedLog<'_>, cause: MirrorFailureCause, offset: Offset) {
         let shares_records = cause == MirrorFailureCause::Diverged && offset != Offset(0);
         if shares_records && offset < self.truncation_limit() {
-            // More would be lost than the failure has told. The partition fails again, with the present facts.
+            // More would be lost than the failure has reported. The partition fails again, with the present facts.
             return;
         }
 
@@ -433,14 +427,15 @@ impl Partition {
         }
     }
 
-    /// Returns the number of aborted transactions. After an error, such as a full disk, it tries again later.
+    /// Resets the producers of the source. Returns the number of aborted transactions. After an error, such as a full
+    /// disk, it tries again later.
     fn reset_producers(&self, log: &mut PartitionLog, epoch: LeaderEpoch) -> Option<usize> {
         let now_ms = self.environment.clock.now_ms();
         let reset = self.write_as_mirror(log, |log| log.reset_producers(epoch, now_ms));
         if let (Err(FollowError::Storage(error)), Some(this)) = (&reset, self.this.upgrade()) {
             self.fail(error);
             self.environment.control_runtime.spawn(async move {
-                tokio::time::sleep(SHORTAGE_PAUSE).await;
+                tokio::time::sleep(SHORTAGE_DELAY).await;
                 let pool = Arc::clone(&this.directory().pools().roles);
                 pool.run(move || this.with_open_log(|log| this.retry_reset(log, epoch)))
                     .await;
@@ -464,7 +459,8 @@ impl Partition {
             }
 
             self.change_mirror(|mirror| {
-                (mirror.lacks_reset, mirror.aborted_transactions) = (false, aborted)
+                mirror.lacks_reset = false;
+                mirror.aborted_transactions = aborted;
             });
             self.wake_followers();
             self.advance_high_watermark();

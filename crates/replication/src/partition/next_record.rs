@@ -14,7 +14,7 @@ use crate::{Partition, PartitionError, ReplicaManager};
 const FIRST_LOOKUP_OFFSETS: [i64; 4] = [1, 4, 16, 256];
 /// The number of offsets that each further lookup covers.
 const LOOKUP_OFFSETS: i64 = 4096;
-/// A search ends after so many lookups, or batches, so that the others of its request get their turn.
+/// The most lookups and batches of one search, so that the other searches of its request get their turn.
 const LOOKUPS_MAX: usize = 64;
 const BATCHES_MAX: usize = 4096;
 /// The part of a log in which one lookup reads the headers of batches.
@@ -25,17 +25,18 @@ const CREATION_MS_MAX: i64 = 10_000;
 /// The first record for applications from some offset on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NextRecord {
-    /// Its offset, or the high watermark if there is none. If the search was cut short, the offset that it has reached.
+    /// The record's offset, or the high watermark if there is none. If the search was cut short, the offset that it has
+    /// reached.
     pub offset: Offset,
-    /// The time since it was appended. `None` if there is no such record, if the search was cut short, or if the record
-    /// has neither a sample of the log's end before it nor a credible timestamp.
+    /// The time since the record was appended. `None` if there is no such record, if the search was cut short, or if
+    /// the record has neither a sample of the log's end before it nor a credible timestamp.
     pub age: Option<Duration>,
     /// Whether the search has reached its limits first. Another one can go on at `offset`.
     pub is_cut_short: bool,
 }
 
 impl ReplicaManager {
-    /// Passes over deleted records, markers, aborted records and the gaps of compaction, from `offset` up to
+    /// Skips deleted records, markers, aborted records and the gaps of compaction, from `offset` up to
     /// `high_watermark`. It takes the number of batches that it has looked at from `batches_left`, and stops when none
     /// is left. Blocks.
     ///
@@ -52,11 +53,10 @@ impl ReplicaManager {
         let stable_end = partition.last_stable_offset().min(high_watermark);
         let mut offset = offset.max(reader.log_start_offset());
         let mut batch_count = 0;
-        for count in FIRST_LOOKUP_OFFSETS
+        let counts = FIRST_LOOKUP_OFFSETS
             .into_iter()
-            .chain(std::iter::repeat(LOOKUP_OFFSETS))
-            .take(LOOKUPS_MAX)
-        {
+            .chain(std::iter::repeat(LOOKUP_OFFSETS));
+        for count in counts.take(LOOKUPS_MAX) {
             if offset >= high_watermark
                 || batch_count >= BATCHES_MAX
                 || batches_left.load(Ordering::Relaxed) <= 0
@@ -66,10 +66,8 @@ impl ReplicaManager {
 
             // Looking at remote batches would cost a download for every idle group, again and again.
             if reader.is_remote(offset) {
-                match reader
-                    .next_remote_record(offset)
-                    .unwrap_or(ControlFlow::Break((offset, -1)))
-                {
+                let found = reader.next_remote_record(offset);
+                match found.unwrap_or(ControlFlow::Break((offset, -1))) {
                     ControlFlow::Break((next, timestamp)) => {
                         return Ok(self.remote_record(partition, next, timestamp));
                     }
@@ -85,13 +83,11 @@ impl ReplicaManager {
             } else {
                 high_watermark
             };
-
-            let max_bytes = LOOKUP_BYTES_MAX;
             let query = BatchQuery {
                 offset,
                 count,
                 upper_bound,
-                max_bytes,
+                max_bytes: LOOKUP_BYTES_MAX,
                 at_least_one_batch: true,
                 marks_aborted,
             };
@@ -105,10 +101,10 @@ impl ReplicaManager {
                 Ordering::Relaxed,
             );
 
-            if let Some(batch) = batches
+            let with_record = batches
                 .iter()
-                .find(|batch| batch.has_data && !batch.is_aborted)
-            {
+                .find(|batch| batch.has_data && !batch.is_aborted);
+            if let Some(batch) = with_record {
                 let offset = offset.max(batch.base_offset);
                 let header = slice
                     .file
@@ -145,7 +141,6 @@ impl ReplicaManager {
             .now_ms()
             .saturating_sub(batch.max_timestamp);
         let by_timestamp = Duration::from_millis(u64::try_from(age_ms).unwrap_or(0));
-
         if batch.is_log_append_time() {
             return Some(by_timestamp);
         }
@@ -159,7 +154,7 @@ impl ReplicaManager {
             .age(partition, offset, is_credible.then_some(by_timestamp))
     }
 
-    /// `timestamp` is that of a record nearby, or -1.
+    /// The result for a record in remote storage. `timestamp` is the timestamp of a record nearby, or -1.
     fn remote_record(&self, partition: &Partition, offset: Offset, timestamp: i64) -> NextRecord {
         let age_ms =
             u64::try_from(self.environment().clock.now_ms().saturating_sub(timestamp)).unwrap_or(0);

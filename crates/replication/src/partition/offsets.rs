@@ -4,8 +4,8 @@
 //! 0 <= log start offset <= local log start offset <= high watermark <= log end offset
 //! ```
 //!
-//! The log moves its bounds, and [`PartitionOffsets`] moves the high watermark. Whoever has locked the log has the
-//! order checked when the lock is released (`locked_log`). Offsets from a peer are checked before they are used.
+//! The log moves its bounds, and [`PartitionOffsets`] moves the high watermark. The order is checked whenever the log's
+//! lock is released (`locked_log`). Offsets from a peer are checked before they are used.
 
 use std::fmt;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub(crate) struct Offsets {
 }
 
 impl Offsets {
-    /// Whether they are in the order that this module names.
+    /// Whether the offsets are in the order that this module names.
     pub(crate) fn are_ordered(self) -> bool {
         [
             Offset(0),
@@ -54,7 +54,6 @@ impl fmt::Display for Offsets {
             f,
             "log start {log_start}, local log start {local_log_start}, "
         )?;
-
         write!(f, "high watermark {high_watermark}, log end {log_end}")
     }
 }
@@ -110,7 +109,7 @@ impl PartitionOffsets {
         }
     }
 
-    /// Checks their order. The log must be locked.
+    /// Checks the order of the offsets. The log must be locked.
     pub(super) fn check(&self) -> Result<(), DisorderedOffsets> {
         let offsets = self.current();
         if offsets.are_ordered() {

@@ -13,7 +13,7 @@ use crate::partition::locked_log::LockedLog;
 use crate::partition::{Partition, PartitionError, Role};
 use crate::removal::{Removal, RemovalError};
 
-/// Where the log of an elected replica begins anew.
+/// Where the log of an elected replica begins again.
 #[derive(Clone, Debug)]
 pub enum RestoredStart {
     /// After the remote segments of a tiered topic.
@@ -45,8 +45,8 @@ impl Partition {
             && (!was_clean || self.reader().latest_epoch() < Some(last_led))
     }
 
-    /// Whether it has to learn from the bucket where the partition ends before it leads. Beginning at the end of an
-    /// empty or old log would cut off the later remote records.
+    /// Whether this replica has to learn from the bucket where the partition ends before it leads. Beginning at the end
+    /// of an empty or old log would cut off the later remote records.
     pub(crate) fn must_restore(&self, state: &LeaderState) -> bool {
         let may_be_behind = state.may_be_behind
             || self.reader().is_half_restored()
@@ -55,7 +55,7 @@ impl Partition {
         may_be_behind && uses_bucket && state.leader_epoch().0 > 0
     }
 
-    /// The epoch in which it leads after [`Self::finish_restoring`], if it waits for that.
+    /// The epoch in which this replica leads after [`Self::finish_restoring`], if it waits for that.
     #[must_use]
     pub fn restoring_epoch(&self) -> Option<LeaderEpoch> {
         if let Role::Restoring(state) = &*self.role.read() {
@@ -71,14 +71,12 @@ impl Partition {
         epoch: LeaderEpoch,
     ) -> Result<(LockedLog<'_>, Box<LeaderState>), PartitionError> {
         let log = self.lock_log();
-        let state = if let Role::Restoring(state) = &*self.role.read() {
-            Some(state.clone())
-        } else {
-            None
+        let state = match &*self.role.read() {
+            Role::Restoring(state) if state.leader_epoch() == epoch => Some(state.clone()),
+            _ => None,
         };
-        let state = state
-            .filter(|state| state.leader_epoch() == epoch)
-            .ok_or_else(|| self.why_not_leading())?;
+        let state = state.ok_or_else(|| self.why_not_leading())?;
+
         Ok((log, state))
     }
 
@@ -101,7 +99,7 @@ impl Partition {
         }
     }
 
-    /// Sets the local records aside, and begins the log anew. It will abort the transactions that are open in the end,
+    /// Sets the local records aside, and begins the log again. It will abort the transactions that are open in the end,
     /// because the rest of them is lost. Blocks.
     ///
     /// # Errors
@@ -134,9 +132,9 @@ impl Partition {
         batches: &Bytes,
     ) -> Result<(), PartitionError> {
         let (mut log, _) = self.lock_for_restoring(epoch)?;
+
         let start = self.reader().log_start_offset();
         let operation = self.directory().operation();
-
         // The epochs of a mirror's batches are those of its source.
         let appended = log.append_as_follower(
             batches,
@@ -144,9 +142,9 @@ impl Partition {
             self.environment.clock.now_ms(),
         );
         drop(operation);
+
         log.fit_high_watermark();
         log.follow_high_watermark(self.reader().log_end_offset());
-
         if log.take_rolled() {
             self.flush_in_background();
         }
@@ -185,9 +183,9 @@ impl Partition {
         if matches!(*role, Role::Restoring(_)) {
             self.change_role(&mut role, Role::Leader(*state));
         }
-
         drop(role);
         drop(log);
+
         self.mark();
         self.advance_high_watermark();
 
@@ -196,11 +194,10 @@ impl Partition {
 
     fn abort_restored_transactions(&self, epoch: LeaderEpoch) -> Result<(), PartitionError> {
         let (mut log, state) = self.lock_for_restoring(epoch)?;
+
         // Mirrored transactions end with the markers of the source, or with the reset of the producers.
-        if state
-            .mirror
-            .as_ref()
-            .is_some_and(|mirror| self.reader().latest_epoch() < Some(mirror.base_epoch))
+        if let Some(mirror) = &state.mirror
+            && self.reader().latest_epoch() < Some(mirror.base_epoch)
         {
             return Ok(());
         }

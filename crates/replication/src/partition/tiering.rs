@@ -11,16 +11,16 @@ use crate::partition::{Partition, PartitionError};
 use crate::removal::{Removal, RemovalError};
 
 impl Partition {
-    /// Whether its topic is tiered, and this broker has no bucket. It then neither leads nor follows: it could not
-    /// serve the remote records, and its start would make Apache Kafka's replicas delete them.
+    /// Whether the topic is tiered, and this broker has no bucket. The replica then neither leads nor follows: it could
+    /// not serve the remote records, and its start would make Apache Kafka's replicas delete them.
     #[must_use]
     pub fn lacks_remote_storage(&self) -> bool {
         let config = self.config();
         config.remote_storage_enable && !config.remote_log_storage_system_enable
     }
 
-    /// Whether the topic's settings ask for the deletion of all remote records. Those from before it was tiered do not,
-    /// and those of a rebuilt quorum may be outdated.
+    /// Whether the topic's settings ask for the deletion of all remote records. The settings from before it was tiered
+    /// do not, and the settings of a rebuilt quorum may be outdated.
     #[must_use]
     pub fn gives_up_remote_records(&self) -> bool {
         let config = self.config();
@@ -58,7 +58,8 @@ impl Partition {
         Ok(())
     }
 
-    /// Whether the brokers may keep a backup of it in the bucket: its topic is compacted, and so cannot be tiered.
+    /// Whether the brokers may keep a backup of the partition in the bucket: its topic is compacted, and so cannot be
+    /// tiered.
     #[must_use]
     pub fn may_have_backup(&self) -> bool {
         let config = self.config();
@@ -105,7 +106,6 @@ impl Partition {
         let changed = self.with_open_log(|log| {
             let _operation = self.directory().operation();
             let changed = change(log);
-
             if log.take_rolled() {
                 self.flush_in_background();
             }

@@ -13,7 +13,7 @@ use parking_lot::MutexGuard;
 
 use super::deleting::delete_files_later;
 use super::rules::Disposal;
-use super::{Removal, RemovalError, halfway};
+use super::{Removal, RemovalError, partial_change};
 use crate::partition::Partition;
 
 /// Ample room for the files of an empty log.
@@ -22,8 +22,8 @@ const RESTART_BYTES: u64 = 64 * 1024;
 /// The folder that takes the records of one removal.
 struct SetAside<'a> {
     cause: SetAsideCause,
-    keeper: SetAsideWriter,
-    /// Keeps the limits for truncated records from deleting the folder while it is written.
+    writer: SetAsideWriter,
+    /// The lock that keeps the limits for what is set aside from deleting the folder while it is written.
     _changing: MutexGuard<'a, ()>,
 }
 
@@ -31,7 +31,7 @@ struct SetAside<'a> {
 pub(super) struct Remover<'a> {
     partition: &'a Partition,
     now_ms: i64,
-    /// `None` if the records are deleted.
+    /// The folder for the records, or `None` if the records are deleted.
     set_aside: Option<SetAside<'a>>,
 }
 
@@ -49,7 +49,7 @@ impl<'a> Remover<'a> {
         let directory = partition.directory();
         let changing = directory.set_aside_records().lock();
         let random = partition.environment.randomness.below(u64::MAX);
-        let keeper = directory.log_directory().set_aside_writer(
+        let writer = directory.log_directory().set_aside_writer(
             partition.topic_partition(),
             cause,
             now_ms,
@@ -61,7 +61,7 @@ impl<'a> Remover<'a> {
             now_ms,
             set_aside: Some(SetAside {
                 cause,
-                keeper,
+                writer,
                 _changing: changing,
             }),
         }
@@ -70,13 +70,11 @@ impl<'a> Remover<'a> {
     /// Returns what was set aside, also by a removal that has failed halfway.
     pub(super) fn finish(self) -> Option<(SetAsideCause, SetAsideOutcome)> {
         let set_aside = self.set_aside?;
-        let kept = set_aside.keeper.kept().clone();
-        self.partition
-            .directory()
-            .set_aside_records()
-            .add(set_aside.cause, kept.kept_bytes);
+        let outcome = set_aside.writer.kept().clone();
+        let records = self.partition.directory().set_aside_records();
+        records.add(set_aside.cause, outcome.kept_bytes);
 
-        Some((set_aside.cause, kept))
+        Some((set_aside.cause, outcome))
     }
 
     pub(super) fn apply(
@@ -98,8 +96,7 @@ impl<'a> Remover<'a> {
                     (reader.log_start_offset(), self.expiry_at_leader())
                 };
 
-                let removed = log.remove_old_segments(end, expiry, self.now_ms, self.keeper())?;
-
+                let removed = log.remove_old_segments(end, expiry, self.now_ms, self.writer())?;
                 self.delete_later(removed);
             }
             Removal::Upload { end } => self.delete_later(log.remove_uploaded_segments(end)?),
@@ -112,11 +109,11 @@ impl<'a> Remover<'a> {
                 log.raise_log_start_offset(reader.first_base_offset())?
             }
             Removal::NewLeaderStart { start } => {
-                self.give_up_segments(log, start).map_err(halfway)?
+                self.give_up_segments(log, start).map_err(partial_change)?
             }
             Removal::Divergence { end } => {
                 if self.set_aside.is_some()
-                    && self.first_kept_offset(log)? >= reader.log_end_offset()
+                    && self.first_offset_to_set_aside(log)? >= reader.log_end_offset()
                 {
                     self.set_aside = None;
                 }
@@ -135,7 +132,7 @@ impl<'a> Remover<'a> {
                 // The leader's next claim sets the later remote records aside.
                 self.truncate(log, reader.local_log_start_offset())?;
                 log.restart_among_remote(end, self.now_ms)
-                    .map_err(halfway)?;
+                    .map_err(partial_change)?;
                 self.partition.flushes.on_truncated(Offset(0));
             }
             Removal::MirrorTruncation { end } => self.truncate(log, end)?,
@@ -145,7 +142,7 @@ impl<'a> Remover<'a> {
             }
             Removal::BehindLeader { start } => {
                 self.check_room_for_restart(0)?;
-                self.give_up_all_segments(log).map_err(halfway)?;
+                self.give_up_all_segments(log).map_err(partial_change)?;
                 self.restart(log, start)?;
             }
             Removal::BehindSource { start } => {
@@ -155,15 +152,15 @@ impl<'a> Remover<'a> {
             Removal::BehindBucket { state } => self.restart_after(log, state)?,
             Removal::BehindBackup { start } => {
                 self.check_room_for_restart(0)?;
-                log.keep_segments(reader.log_start_offset(), self.required_keeper()?)
-                    .map_err(halfway)?;
+                log.keep_segments(reader.log_start_offset(), self.required_writer()?)
+                    .map_err(partial_change)?;
                 self.restart(log, start)?;
             }
             Removal::Resync(copy) => self.replace_log(log, *copy)?,
             Removal::Repair(repaired) => {
                 let removed = log
-                    .replace_damaged(*repaired, self.required_keeper()?)
-                    .map_err(halfway)?;
+                    .replace_damaged(*repaired, self.required_writer()?)
+                    .map_err(partial_change)?;
                 self.delete_later(removed.ok_or(RemovalError::Outdated)?);
             }
         }
@@ -186,15 +183,15 @@ impl<'a> Remover<'a> {
             .map_or(Expiry::BySize, |now_ms| Expiry::BySizeAndAge { now_ms })
     }
 
-    fn keeper(&mut self) -> Option<&mut SetAsideWriter> {
+    fn writer(&mut self) -> Option<&mut SetAsideWriter> {
         self.set_aside
             .as_mut()
-            .map(|set_aside| &mut set_aside.keeper)
+            .map(|set_aside| &mut set_aside.writer)
     }
 
-    /// The keeper of a removal whose records the rules always set aside.
-    fn required_keeper(&mut self) -> io::Result<&mut SetAsideWriter> {
-        self.keeper().ok_or_else(|| {
+    /// The writer of a removal whose records the rules always set aside.
+    fn required_writer(&mut self) -> io::Result<&mut SetAsideWriter> {
+        self.writer().ok_or_else(|| {
             io::Error::new(
                 io::ErrorKind::InvalidData,
                 "these records must be set aside",
@@ -218,15 +215,16 @@ impl<'a> Remover<'a> {
         log: &mut PartitionLog,
         compacted: &CompactedSegment,
     ) -> Result<(), RemovalError> {
-        let Some(removed) = log.replace_segments(compacted).map_err(halfway)? else {
+        let Some(removed) = log.replace_segments(compacted).map_err(partial_change)? else {
             return Err(RemovalError::Outdated);
         };
         self.delete_later(removed);
         Ok(())
     }
 
-    /// The first offset that a follower keeps of what it gives up. Its own retention would delete the earlier ones.
-    fn first_kept_offset(&self, log: &PartitionLog) -> io::Result<Offset> {
+    /// The first offset that a follower sets aside of what it gives up. Its own retention would delete the earlier
+    /// ones.
+    fn first_offset_to_set_aside(&self, log: &PartitionLog) -> io::Result<Offset> {
         if self.partition.may_have_stale_limits() {
             Ok(self.partition.reader().log_start_offset())
         } else {
@@ -235,26 +233,26 @@ impl<'a> Remover<'a> {
     }
 
     fn give_up_segments(&mut self, log: &mut PartitionLog, start: Offset) -> io::Result<()> {
-        let kept_from = self.first_kept_offset(log)?;
-        let removed = log.raise_start_and_keep(start, kept_from, self.required_keeper()?)?;
+        let set_aside_from = self.first_offset_to_set_aside(log)?;
+        let removed = log.raise_start_and_keep(start, set_aside_from, self.required_writer()?)?;
         self.delete_later(removed);
         Ok(())
     }
 
     /// Takes the files of the segments out of the log, which has to be restarted next.
     fn give_up_all_segments(&mut self, log: &mut PartitionLog) -> io::Result<()> {
-        let kept_from = self.first_kept_offset(log)?;
-        log.keep_segments(kept_from, self.required_keeper()?)
+        let set_aside_from = self.first_offset_to_set_aside(log)?;
+        log.keep_segments(set_aside_from, self.required_writer()?)
     }
 
     fn truncate(&mut self, log: &mut PartitionLog, end: Offset) -> io::Result<()> {
         let partition = self.partition;
-
-        if let Some(keeper) = self.keeper() {
-            keeper.allow_copy(room_for_copy(partition).map_err(halfway)?);
+        if let Some(writer) = self.writer() {
+            writer.allow_copy(room_for_copy(partition).map_err(partial_change)?);
         }
 
-        log.truncate_and_keep(end, self.keeper()).map_err(halfway)?;
+        log.truncate_and_keep(end, self.writer())
+            .map_err(partial_change)?;
         partition
             .flushes
             .on_truncated(partition.reader().log_end_offset());
@@ -263,7 +261,7 @@ impl<'a> Remover<'a> {
     }
 
     fn restart(&self, log: &mut PartitionLog, start: Offset) -> io::Result<()> {
-        log.restart_at(start, self.now_ms).map_err(halfway)?;
+        log.restart_at(start, self.now_ms).map_err(partial_change)?;
         self.partition.flushes.on_truncated(Offset(0));
         Ok(())
     }
@@ -272,17 +270,19 @@ impl<'a> Remover<'a> {
         self.check_room_for_restart(state.producer_snapshot.len())?;
 
         let reader = self.partition.reader();
-        let kept_from = if reader.log_end_offset() > state.offset {
+        let set_aside_from = if reader.log_end_offset() > state.offset {
             state.offset
         } else {
             reader.log_start_offset()
         };
 
-        if let Some(keeper) = self.keeper() {
-            log.keep_segments(kept_from, keeper).map_err(halfway)?;
+        if let Some(writer) = self.writer() {
+            log.keep_segments(set_aside_from, writer)
+                .map_err(partial_change)?;
         }
 
-        log.restart_after(state, self.now_ms).map_err(halfway)?;
+        log.restart_after(state, self.now_ms)
+            .map_err(partial_change)?;
         self.partition.flushes.on_truncated(Offset(0));
         Ok(())
     }
@@ -291,15 +291,16 @@ impl<'a> Remover<'a> {
         let partition = self.partition;
         let now_ms = self.now_ms;
         let log_directory = partition.directory().log_directory();
-        let keeper = self.required_keeper()?;
+
+        let writer = self.required_writer()?;
         let old_folder =
-            keeper.take_folder(&log_directory.partition_path(partition.topic_partition()))?;
+            writer.take_folder(&log_directory.partition_path(partition.topic_partition()))?;
         log.replace_with(copy, &old_folder, partition.topic_id(), now_ms)
-            .map_err(halfway)?;
-        log_directory.sync_names().map_err(halfway)?;
+            .map_err(partial_change)?;
+        log_directory.sync_names().map_err(partial_change)?;
         partition.flushes.on_truncated(Offset(0));
 
-        if let Err(error) = keeper.keep_taken_folder() {
+        if let Err(error) = writer.keep_taken_folder() {
             let topic_partition = partition.topic_partition();
             let path = old_folder.display();
             tracing::warn!(%topic_partition, %path, %error, "a replaced log may stay until you delete it");
@@ -308,14 +309,11 @@ impl<'a> Remover<'a> {
         Ok(())
     }
 
-    /// A restart that runs out of space halfway takes the partition offline, so it waits for room like an append.
+    /// Checks that the disk has room for an empty log. A restart that runs out of space halfway takes the partition
+    /// offline, so it waits for room like an append.
     fn check_room_for_restart(&self, snapshot_bytes: usize) -> io::Result<()> {
-        let space = self
-            .partition
-            .environment
-            .disk
-            .space(self.partition.directory().path())?;
-
+        let directory = self.partition.directory();
+        let space = self.partition.environment.disk.space(directory.path())?;
         if space.usable_bytes < RESTART_BYTES + snapshot_bytes as u64 {
             return Err(io::ErrorKind::StorageFull.into());
         }

@@ -34,8 +34,8 @@ pub struct CompactionSettings {
     pub buffer_fill_max: f64,
     /// The limit for reads and writes, in bytes per second (`log.cleaner.io.max.bytes.per.second`).
     pub bytes_per_second: f64,
-    /// The pause while no log needs compaction (`log.cleaner.backoff.ms`).
-    pub pause: Duration,
+    /// The time between two searches while no log needs compaction (`log.cleaner.backoff.ms`).
+    pub backoff: Duration,
 }
 
 impl CompactionSettings {
@@ -49,7 +49,9 @@ impl CompactionSettings {
                 .unwrap_or(usize::MAX),
             buffer_fill_max: config.log_cleaner_io_buffer_load_factor,
             bytes_per_second: config.log_cleaner_io_max_bytes_per_second,
-            pause: Duration::from_millis(u64::try_from(config.log_cleaner_backoff_ms).unwrap_or(0)),
+            backoff: Duration::from_millis(
+                u64::try_from(config.log_cleaner_backoff_ms).unwrap_or(0),
+            ),
         }
     }
 }
@@ -84,16 +86,16 @@ pub(crate) struct Compactor {
     uncleanable: Mutex<BTreeSet<(TopicId, TopicPartition)>>,
     /// Whether the last attempt failed because the disk was full.
     is_disk_full: Mutex<bool>,
-    /// Without the uncleanable logs and the time since the last check.
+    /// The figures, without the uncleanable logs and the time since the last check.
     figures: Mutex<CompactionFigures>,
     checked_at: Mutex<Instant>,
 }
 
-/// How long a log directory may take to tell which of its logs need compaction. Otherwise it is left out.
+/// How long a log directory may take to say which of its logs need compaction. Otherwise it is left out.
 const SEARCH_MAX: Duration = Duration::from_secs(10);
-/// No pause is shorter, whatever the configuration.
-const PAUSE_MIN: Duration = Duration::from_millis(10);
-/// A pause for the sake of the rate is not longer, so that a partition can be closed and the limit be changed.
+/// The shortest time between two searches that find nothing, whatever the configuration.
+const BACKOFF_MIN: Duration = Duration::from_millis(10);
+/// The longest pause for the sake of the rate, so that a partition can be closed and the limit be changed.
 const RATE_PAUSE_MAX: Duration = Duration::from_millis(100);
 /// The rate is an average over this time, as in Kafka.
 const RATE_WINDOW: Duration = Duration::from_millis(300);
@@ -153,7 +155,7 @@ pub(crate) async fn run(manager: Weak<ReplicaManager>) {
         drop(manager);
 
         if !has_compacted {
-            tokio::time::sleep(settings.pause.max(PAUSE_MIN)).await;
+            tokio::time::sleep(settings.backoff.max(BACKOFF_MIN)).await;
         }
     }
 }
@@ -196,7 +198,6 @@ impl ReplicaManager {
     async fn compact_logs(self: &Arc<Self>, settings: &CompactionSettings) -> bool {
         let waiting = self.logs_to_compact().await;
         *self.compactor().checked_at.lock() = Instant::now();
-
         if waiting.is_empty() {
             return false;
         }
@@ -218,6 +219,7 @@ impl ReplicaManager {
         });
 
         let has_compacted = join_all(lanes).await.contains(&true);
+
         let written = self.directories().iter().map(|directory| {
             directory
                 .unless_failed(self.write_checkpoint_if_due(directory, Checkpoint::CleanedEnds))
@@ -236,7 +238,6 @@ impl ReplicaManager {
         let compactor = self.compactor();
         let pool = Arc::clone(&compactor.pool.lock());
         let manager = Arc::clone(self);
-
         let directory = Arc::clone(partition.directory());
         let compacted = directory
             .unless_failed(pool.run(move || manager.compact_log(&partition, buffer_bytes)));
@@ -276,12 +277,12 @@ impl ReplicaManager {
             partition.config().cleanup_policy.compact && !partition.is_resyncing()
         };
         for partition in self.partitions_in(directory).into_iter().filter(compacted) {
-            if self
+            let is_uncleanable = self
                 .compactor()
                 .uncleanable
                 .lock()
-                .contains(&identity(&partition))
-            {
+                .contains(&identity(&partition));
+            if is_uncleanable {
                 continue;
             }
 
@@ -314,7 +315,6 @@ impl ReplicaManager {
         };
 
         let topic_partition = partition.topic_partition();
-
         match error {
             CompactionError::Stopped => {}
             CompactionError::Storage(error) if error.kind() == std::io::ErrorKind::StorageFull => {
@@ -345,7 +345,7 @@ impl ReplicaManager {
         false
     }
 
-    /// Fails with [`CompactionError::Stopped`] if the log no longer needs this compaction.
+    /// Compacts one log. Fails with [`CompactionError::Stopped`] if the log no longer needs this compaction.
     fn try_to_compact(
         &self,
         partition: &Arc<Partition>,
@@ -397,6 +397,7 @@ impl ReplicaManager {
         let started = Instant::now();
         let goes_on =
             |size_bytes: usize| self.pace(partition, size_bytes) && !partition.is_resyncing();
+
         let mut seed = [0; 8];
         self.environment().randomness.fill(&mut seed);
 
@@ -481,16 +482,12 @@ impl Partition {
                 log.compaction(stable_end, now_ms)
             }
         };
-
         let Some(mut compaction) = self.with_open_log(choose).transpose()?.flatten() else {
             return Ok(None);
         };
 
-        if let Some(offset) = self
-            .role
-            .read()
-            .leader()
-            .and_then(|leader| leader.deletes_needed_from(Instant::now()))
+        if let Some(leader) = self.role.read().leader()
+            && let Some(offset) = leader.deletes_needed_from(Instant::now())
         {
             compaction.retain_deletes_from(offset);
         }

@@ -31,7 +31,7 @@ pub(crate) enum FolderRemoval<'a> {
 }
 
 impl FolderRemoval<'_> {
-    /// The word for it in the node's log and in the manual.
+    /// The word for the removal in the node's log and in the manual.
     fn reason(self) -> &'static str {
         match self {
             Self::DeletedTopic(_) => "deleted-topic",
@@ -54,10 +54,10 @@ pub(crate) enum RemovedFolder {
 /// Why a folder is still in its place.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FolderError {
-    /// The gate has logged this.
+    /// The folder belongs to another topic. The gate has logged this.
     #[error("the folder belongs to the topic with the id {0}")]
     OtherTopic(TopicId),
-    /// The gate has logged this.
+    /// The folder that should replace it is missing. The gate has logged this.
     #[error("its successor {0} cannot be found")]
     NoSuccessor(PathBuf),
     #[error(transparent)]
@@ -82,7 +82,6 @@ impl ReplicaManager {
         removal: FolderRemoval<'_>,
     ) -> Result<RemovedFolder, FolderError> {
         let reason = removal.reason();
-
         if let Err(error) = self.check_folder_removal(directory, topic_partition, removal) {
             let directory = directory.path().display();
             tracing::error!(%topic_partition, %reason, %directory, %error, "a check has failed; keeping a folder");
@@ -122,7 +121,6 @@ impl ReplicaManager {
                     .partition_metadata(topic_partition)
                     .ok()
                     .flatten();
-
                 match metadata {
                     Some(metadata) if metadata.topic_id != topic_id => {
                         Err(FolderError::OtherTopic(metadata.topic_id))

@@ -64,11 +64,11 @@ impl ReplicaManager {
             return;
         }
 
-        for directory in self
-            .directories()
-            .iter()
-            .filter(|directory| directory.failure().is_none())
-        {
+        for directory in self.directories() {
+            if directory.failure().is_some() {
+                continue;
+            }
+
             let manager = Arc::clone(self);
             let at = Arc::clone(directory);
             let deleted = deleted.clone();
@@ -133,7 +133,6 @@ fn is_of_deleted_topic(
     deleted: &BTreeSet<TopicName>,
 ) -> bool {
     let name = &folder.partition.topic;
-
     if folder.has_cut_name() {
         return knows_all_topics(image)
             && !image

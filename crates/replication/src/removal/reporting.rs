@@ -1,4 +1,4 @@
-//! Tells the node's log which records a removal has taken, and where they are if they were set aside.
+//! Logs which records a removal has taken, and where they are if they were set aside.
 
 use std::ops::Range;
 
@@ -64,22 +64,28 @@ impl<'a> Report<'a> {
         }
     }
 
-    pub(super) fn end(self, is_complete: bool, kept: Option<(SetAsideCause, SetAsideOutcome)>) {
+    pub(super) fn end(
+        self,
+        is_complete: bool,
+        set_aside: Option<(SetAsideCause, SetAsideOutcome)>,
+    ) {
         if is_complete {
             self.log_removal();
             self.log_raised_start();
         }
 
-        let Some((cause, kept)) = kept else { return };
-        if kept.kept_bytes > 0 {
-            self.log_kept(cause, &kept);
+        let Some((cause, outcome)) = set_aside else {
+            return;
+        };
+        if outcome.kept_bytes > 0 {
+            self.log_set_aside(cause, &outcome);
         }
 
-        if kept.discarded_bytes > 0 && is_complete {
+        if outcome.discarded_bytes > 0 && is_complete {
             tracing::warn!(
                 topic_partition = %self.partition.topic_partition(),
                 reason = %self.reason,
-                size_bytes = kept.discarded_bytes,
+                size_bytes = outcome.discarded_bytes,
                 "deleted records that were to be set aside, because the disk has no room for them"
             );
         }
@@ -110,7 +116,7 @@ impl<'a> Report<'a> {
         let last_offset = removed.end.0 - 1;
         let size_bytes = match self.part {
             Part::Start => return,
-            // The size tells nothing here: a segment may lose records and still grow.
+            // The size says nothing here: a segment may lose records and still grow.
             Part::Within(_) => {
                 tracing::info!(%topic_partition, %reason, first_offset, last_offset, "removed any obsolete records");
                 return;
@@ -147,11 +153,11 @@ impl<'a> Report<'a> {
         }
     }
 
-    fn log_kept(&self, cause: SetAsideCause, kept: &SetAsideOutcome) {
+    fn log_set_aside(&self, cause: SetAsideCause, outcome: &SetAsideOutcome) {
         let topic_partition = self.partition.topic_partition();
         let reason = self.reason;
-        let size_bytes = kept.kept_bytes;
-        let path = kept.path.display();
+        let size_bytes = outcome.kept_bytes;
+        let path = outcome.path.display();
 
         match cause {
             SetAsideCause::Retention => tracing::warn!(

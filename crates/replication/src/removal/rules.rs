@@ -1,13 +1,13 @@
 //! What each reason permits, and whether its records are deleted or set aside. Nothing here has an effect.
 //!
-//! A replica that was away cannot tell whether an election was unclean, so every replica outside the ISR keeps what it
-//! truncates. One in the ISR loses only uncommitted records, and must not delay the failover by copying them.
+//! A replica that was away cannot tell whether an election was unclean, so every replica outside the ISR sets aside
+//! what it truncates. One in the ISR loses only uncommitted records, and must not delay the failover by copying them.
 //!
-//! A follower also keeps a log that it gives up as a whole, and the segments below the start of a new leader's log. It
-//! cannot tell whether that leader has compacted or deleted records, or has lost them.
+//! A follower also sets aside a log that it gives up as a whole, and the segments below the start of a new leader's
+//! log. It cannot tell whether that leader has compacted or deleted records, or has lost them.
 //!
 //! Most of these copies are routine, and disposable. Only those that may hold committed records which the leader should
-//! have are reported to the operator, and kept for as long as the disk can.
+//! have are reported to the operator, and stay for as long as the disk can.
 //!
 //! The metadata of a rebuilt quorum may have limits of retention that were raised since. So for a time, what retention
 //! removes is set aside, too. A pause of retention would instead fill the disks of all whose limits are right.
@@ -29,7 +29,7 @@ use crate::partition::offsets::Offsets;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Disposal {
     Delete,
-    /// They stay in a folder beside the partition's, within the limits for truncated records.
+    /// The records stay in a folder beside the partition's, within the limits for what is set aside.
     SetAside(SetAsideCause),
 }
 
@@ -41,7 +41,7 @@ pub(super) enum Refusal {
     Forbidden(ForbiddenRemoval),
 }
 
-/// A removal that its reason never permits. It comes from a defect, or from an offset that nobody has validated.
+/// A removal that its reason never permits. It comes from a defect, or from an offset that was not validated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a removal for {reason} at offset {offset} is refused, because {rule} ({offsets})")]
 pub struct ForbiddenRemoval {
@@ -65,12 +65,13 @@ enum Standing {
 #[derive(Clone, Debug)]
 pub(super) struct Replica {
     standing: Standing,
-    /// Whether it follows, and was in the ISR when it began to.
+    /// Whether the replica follows, and was in the ISR when it began to.
     was_in_sync: bool,
-    /// Whether it follows, and has accepted a response of this leader.
+    /// Whether the replica follows, and has accepted a response of this leader.
     is_compared_with_leader: bool,
     is_resyncing: bool,
-    /// Whether its log ends where it has handed over to an in-sync replica. It is only known for a divergence.
+    /// Whether the replica's log ends where it has handed over to an in-sync replica. It is only known for a
+    /// divergence.
     was_handed_over: bool,
     offsets: Offsets,
     /// The end of the records that have been compacted.
@@ -82,7 +83,7 @@ pub(super) struct Replica {
 }
 
 impl Replica {
-    /// Blocks.
+    /// Collects the facts about a replica that the rules need for `removal`. Blocks.
     pub(super) fn of(log: &LockedLog<'_>, removal: &Removal<'_>) -> Self {
         let partition = log.partition();
         let role = partition.role.read();
@@ -100,7 +101,6 @@ impl Replica {
         let is_resyncing = role
             .follower()
             .is_some_and(|follower| follower.resync.is_some());
-
         let is_compared_with_leader = role
             .follower()
             .is_some_and(FollowerState::is_compared_with_leader);
@@ -140,7 +140,6 @@ impl Replica {
     /// The disposal of the records from `end` on, which the leader lacks.
     fn truncated(&self, end: Offset) -> Disposal {
         let may_be_uncommitted = end >= self.offsets.high_watermark;
-
         if end >= self.offsets.log_end || (may_be_uncommitted && self.was_in_sync) {
             Disposal::Delete
         } else if may_be_uncommitted && self.was_handed_over && !self.has_stale_limits {
@@ -171,7 +170,6 @@ pub(super) fn decide(removal: &Removal<'_>, replica: &Replica) -> Result<Disposa
             rule,
             offsets: *offsets,
         };
-
         if holds {
             Ok(())
         } else {
@@ -199,53 +197,53 @@ pub(super) fn decide(removal: &Removal<'_>, replica: &Replica) -> Result<Disposa
         }
         Removal::Retention => Ok(Disposal::Delete),
         Removal::DeleteRecords { start } => {
-            still(*standing == Standing::Leader)?;
+            ensure_current(*standing == Standing::Leader)?;
             only_committed(start)?;
             Ok(Disposal::Delete)
         }
         Removal::Compaction(compacted) => {
-            still(config.cleanup_policy.compact)?;
-            still(!replica.is_resyncing)?;
+            ensure_current(config.cleanup_policy.compact)?;
+            ensure_current(!replica.is_resyncing)?;
             // Otherwise the log was truncated while the segment was written.
-            still(compacted.offsets().end <= offsets.high_watermark)?;
+            ensure_current(compacted.offsets().end <= offsets.high_watermark)?;
             Ok(Disposal::Delete)
         }
         Removal::Upload { end } => {
-            still(replica.was_tiered)?;
-            still(config.remote_storage_enable && !config.remote_log_copy_disable)?;
+            ensure_current(replica.was_tiered)?;
+            ensure_current(config.remote_storage_enable && !config.remote_log_copy_disable)?;
             only_committed(end)?;
             Ok(Disposal::Delete)
         }
         Removal::RemoteRetention { start } => {
-            still(is_leader || *standing == Standing::Restoring)?;
+            ensure_current(is_leader || *standing == Standing::Restoring)?;
             only_committed(start)?;
             Ok(Disposal::Delete)
         }
         Removal::RemoteStorageDisabled => {
-            still(is_leader)?;
-            still(replica.gives_up_remote_records)?;
+            ensure_current(is_leader)?;
+            ensure_current(replica.gives_up_remote_records)?;
             Ok(Disposal::Delete)
         }
         Removal::LeaderStart { .. } => {
-            still(is_follower)?;
+            ensure_current(is_follower)?;
             Ok(Disposal::Delete)
         }
         Removal::NewLeaderStart { .. } => {
-            still(is_follower)?;
+            ensure_current(is_follower)?;
             Ok(replica.given_up())
         }
         Removal::Divergence { end } => {
-            still(is_follower)?;
+            ensure_current(is_follower)?;
             not_negative(end)?;
             Ok(replica.truncated(end))
         }
         Removal::BehindLeader { start } => {
-            still(is_follower)?;
+            ensure_current(is_follower)?;
             only_forwards(start)?;
             Ok(replica.given_up())
         }
         Removal::BehindBucket { state } => {
-            still(is_follower || *standing == Standing::Restoring)?;
+            ensure_current(is_follower || *standing == Standing::Restoring)?;
             require(
                 state.is_valid(),
                 state.offset,
@@ -265,29 +263,29 @@ pub(super) fn decide(removal: &Removal<'_>, replica: &Replica) -> Result<Disposa
             })
         }
         Removal::BehindBackup { start } => {
-            still(*standing == Standing::Restoring)?;
+            ensure_current(*standing == Standing::Restoring)?;
             not_negative(start)?;
             Ok(Disposal::SetAside(SetAsideCause::Divergence))
         }
         Removal::Resync(ref copy) => {
-            still(is_follower)?;
+            ensure_current(is_follower)?;
             only_forwards(copy.reader().log_end_offset())?;
             Ok(Disposal::SetAside(SetAsideCause::Replacement))
         }
         Removal::Repair(_) => Ok(Disposal::SetAside(SetAsideCause::Replacement)),
         Removal::SourceStart { start } => {
-            still(*standing == Standing::MirrorLeader)?;
+            ensure_current(*standing == Standing::MirrorLeader)?;
             only_committed(start)?;
             Ok(Disposal::Delete)
         }
         Removal::BehindSource { start } => {
-            still(*standing == Standing::MirrorLeader)?;
+            ensure_current(*standing == Standing::MirrorLeader)?;
             require(start > offsets.log_end, start, "it skips no offset")?;
             Ok(Disposal::Delete)
         }
         Removal::MirrorTruncation { end } => {
             // The high watermark goes back, so the former leadership must have ended.
-            still(*standing == Standing::Idle)?;
+            ensure_current(*standing == Standing::Idle)?;
 
             let is_remote =
                 replica.was_tiered && config.remote_storage_enable && end >= offsets.log_start;
@@ -296,7 +294,6 @@ pub(super) fn decide(removal: &Removal<'_>, replica: &Replica) -> Result<Disposa
                 end,
                 "the records there are not on this disk",
             )?;
-
             require(
                 end >= replica.cleaned_end,
                 end,
@@ -306,15 +303,15 @@ pub(super) fn decide(removal: &Removal<'_>, replica: &Replica) -> Result<Disposa
             Ok(Disposal::SetAside(SetAsideCause::Divergence))
         }
         Removal::MirrorRestart { start } => {
-            still(*standing == Standing::Idle)?;
+            ensure_current(*standing == Standing::Idle)?;
             not_negative(start)?;
             Ok(Disposal::SetAside(SetAsideCause::Divergence))
         }
     }
 }
 
-/// Requires a condition that held when the caller decided, and may have ended without anybody's fault.
-fn still(holds: bool) -> Result<(), Refusal> {
+/// Requires a condition that held when the caller decided, and may have ended without any defect.
+fn ensure_current(holds: bool) -> Result<(), Refusal> {
     if holds {
         Ok(())
     } else {

@@ -22,7 +22,7 @@ const STALE_LIMITS_TIME: Duration = Duration::from_hours(24);
 /// diverged tail.
 const FREE_BESIDE_EXPIRED: u64 = 10;
 
-/// The limits for the truncated records of one log directory. `None` is no limit.
+/// The limits for the records that are set aside in one log directory. `None` is no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SetAsideRetention {
     /// `log.truncated.retention.ms`
@@ -41,7 +41,7 @@ impl SetAsideRetention {
     }
 }
 
-/// The size of the truncated records in a log directory, by why they were set aside.
+/// The size of the records that a log directory has set aside, by their cause.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SetAsideSizes {
     replacement_bytes: u64,
@@ -66,7 +66,7 @@ impl SetAsideSizes {
         }
     }
 
-    /// The size of all of them, in bytes.
+    /// The size of all records that are set aside, in bytes.
     #[must_use]
     pub fn total_bytes(self) -> u64 {
         self.disposable_bytes() + self.divergence_bytes
@@ -85,14 +85,14 @@ impl SetAsideSizes {
     }
 }
 
-/// The truncated records in one log directory.
+/// The records that one log directory has set aside.
 #[derive(Debug, Default)]
 pub(crate) struct SetAsideRecords {
-    /// Changed only under the lock `changing`.
+    /// The sizes, which are changed only under the lock `changing`.
     sizes: Mutex<SetAsideSizes>,
     /// Whether a follower has caught up since the folders were compared with their topics.
     is_review_due: AtomicBool,
-    /// Held while a folder is written or deleted, only by threads that may block.
+    /// A lock that is held while a folder is written or deleted, only by threads that may block.
     changing: Mutex<()>,
     /// The first leader epoch of a rebuilt quorum, and since when this process knows it.
     rebuild: Mutex<Option<(LeaderEpoch, Instant)>>,
@@ -188,13 +188,13 @@ fn missing_bytes(space: DirectorySpace, cause: SetAsideCause) -> u64 {
 }
 
 impl HostedDirectory {
-    /// The size of the truncated records that are kept here.
+    /// The size of the records that are set aside here.
     #[must_use]
     pub fn set_aside_sizes(&self) -> SetAsideSizes {
         *self.set_aside_records().sizes.lock()
     }
 
-    /// The size of all truncated records that are kept here, in bytes.
+    /// The size of all records that are set aside here, in bytes.
     #[must_use]
     pub fn set_aside_bytes(&self) -> u64 {
         self.set_aside_sizes().total_bytes()
@@ -212,14 +212,14 @@ impl HostedDirectory {
         SetAsideSizes::of_folders(&folders).disposable_bytes()
     }
 
-    /// Whether truncated records take room that the disk needs.
+    /// Whether records that are set aside take room that the disk needs.
     pub(crate) fn has_set_aside_in_the_way(&self, space: DirectorySpace) -> bool {
         let sizes = self.set_aside_sizes();
         (sizes.disposable_bytes() > 0 && missing_bytes(space, SetAsideCause::Replacement) > 0)
             || (sizes.divergence_bytes > 0 && missing_bytes(space, SetAsideCause::Divergence) > 0)
     }
 
-    /// Deletes the oldest replaced logs until `missing_bytes` are free, and no other truncated records. Blocks.
+    /// Deletes the oldest replaced logs until `missing_bytes` are free, and nothing else that is set aside. Blocks.
     pub(crate) fn delete_replaced(&self, environment: &Environment, missing_bytes: u64) {
         self.delete_set_aside_where(environment, |folder, freed_bytes| {
             (folder.cause == SetAsideCause::Replacement && freed_bytes < missing_bytes)
@@ -227,8 +227,8 @@ impl HostedDirectory {
         });
     }
 
-    /// Deletes the oldest truncated records until the rest leaves the room that a disk with this `space` needs.
-    /// Replaced logs go first, and then the records that had expired. Blocks.
+    /// Deletes the oldest records that are set aside, until the rest leaves the room that a disk with this `space`
+    /// needs. Replaced logs go first, and then the records that had expired. Blocks.
     pub(crate) fn delete_set_aside_for_room(
         &self,
         environment: &Environment,
@@ -239,7 +239,7 @@ impl HostedDirectory {
         });
     }
 
-    /// Deletes truncated records in the same order, until the rest is within `retention`. Without a time, none is too
+    /// Deletes what is set aside in the same order, until the rest is within `retention`. Without a time, none is too
     /// old. Blocks.
     pub(crate) fn delete_set_aside(
         &self,
@@ -250,16 +250,14 @@ impl HostedDirectory {
         self.delete_set_aside_where(environment, |folder, _| {
             let age_ms =
                 now_ms.map(|now_ms| u64::try_from(now_ms - folder.set_aside_at_ms).unwrap_or(0));
-
-            if age_ms
+            let is_too_old = age_ms
                 .zip(retention.time_ms)
-                .is_some_and(|(age_ms, limit)| age_ms >= limit)
-            {
+                .is_some_and(|(age_ms, limit)| age_ms >= limit);
+            let is_too_large = |limit: u64| self.set_aside_bytes() > limit;
+
+            if is_too_old {
                 Some(Expiry::Age)
-            } else if retention
-                .size_bytes
-                .is_some_and(|limit| self.set_aside_bytes() > limit)
-            {
+            } else if retention.size_bytes.is_some_and(is_too_large) {
                 Some(Expiry::Size)
             } else {
                 None
@@ -267,7 +265,7 @@ impl HostedDirectory {
         });
     }
 
-    /// Counts the folders anew, because an operator may have removed some, and deletes those for which `judge` has a
+    /// Counts the folders again, because an operator may have removed some, and deletes those for which `judge` has a
     /// reason. It also gets the bytes that have been freed so far. Blocks.
     pub(super) fn delete_set_aside_where(
         &self,
@@ -308,7 +306,6 @@ impl HostedDirectory {
 
         let path = folder.path.display();
         let reason = expiry.explanation();
-
         if folder.cause == SetAsideCause::Replacement {
             tracing::info!(%path, size_bytes, reason, "deleted a replaced log that was set aside");
         } else {

@@ -12,15 +12,15 @@ use tokio::time::{Instant, sleep};
 use super::{RepairSettings, STEP_BYTES, pace, rate_limit};
 use crate::directories::hosted_directory::HostedDirectory;
 use crate::partition::Partition;
-use crate::replica_manager::{ReplicaManager, SHORTAGE_PAUSE};
+use crate::replica_manager::{ReplicaManager, SHORTAGE_DELAY};
 use crate::traffic::rate_limit::RateLimit;
 
 /// After a start, the disk first serves the replicas that catch up.
 const FIRST_DELAY: Duration = Duration::from_secs(300);
 /// How often the position of the background check is stored.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
-/// The shortest pause between two passes, whatever the configuration.
-const PAUSE_MIN: Duration = Duration::from_millis(100);
+/// The shortest time between two passes, whatever the configuration.
+const DELAY_MIN: Duration = Duration::from_millis(100);
 
 /// A log whose last batch had another leader epoch at the start than its list of epochs.
 #[derive(Clone, Copy, Debug)]
@@ -41,28 +41,25 @@ pub(crate) async fn run_in_turn(
     };
 
     let limit = rate_limit(settings.check_bytes_per_second);
-    let mut pause_min = FIRST_DELAY.min(interval);
+    let mut delay_min = FIRST_DELAY.min(interval);
     loop {
-        let Some(pause) = manager
+        let delay = manager
             .upgrade()
-            .map(|it| it.time_until_check(position, interval))
-        else {
+            .map(|it| it.time_until_check(position, interval));
+        let Some(delay) = delay else {
             return;
         };
 
-        sleep(pause.max(pause_min).max(PAUSE_MIN)).await;
-        pause_min = Duration::ZERO;
+        sleep(delay.max(delay_min).max(DELAY_MIN)).await;
+        delay_min = Duration::ZERO;
 
         let Some(manager) = manager.upgrade() else {
             return;
         };
 
         let directory = Arc::clone(&manager.directories()[position]);
-        if directory
-            .unless_failed(manager.check_directory(&directory, &limit))
-            .await
-            .is_none()
-        {
+        let pass = manager.check_directory(&directory, &limit);
+        if directory.unless_failed(pass).await.is_none() {
             return;
         }
     }
@@ -71,10 +68,10 @@ pub(crate) async fn run_in_turn(
 /// Carries out the checks that operators and failed reads ask for, a segment of each in turn. Never returns while the
 /// manager exists.
 pub(crate) async fn run_requested(manager: Weak<ReplicaManager>, limit: Arc<RateLimit>) {
-    let Some(shared) = manager
+    let shared = manager
         .upgrade()
-        .map(|manager| Arc::clone(manager.shared()))
-    else {
+        .map(|manager| Arc::clone(manager.shared()));
+    let Some(shared) = shared else {
         return;
     };
 
@@ -90,9 +87,9 @@ pub(crate) async fn run_requested(manager: Weak<ReplicaManager>, limit: Arc<Rate
             Some(partition) => check_segment(&partition, request.offsets.start, &limit).await,
             None => None,
         };
+
         let mut requested = repairs.requested.lock();
         requested.pop_front();
-
         if let Some(next) = next.filter(|next| *next < request.offsets.end) {
             request.offsets.start = next;
             requested.push_back(request);
@@ -105,7 +102,10 @@ impl ReplicaManager {
         let progress = self.directories()[position]
             .log_directory()
             .check_progress();
-        let Some(began_ms) = progress.began_ms.filter(|_| progress.next.is_none()) else {
+        if progress.next.is_some() {
+            return Duration::ZERO;
+        }
+        let Some(began_ms) = progress.began_ms else {
             return Duration::ZERO;
         };
 
@@ -136,30 +136,19 @@ impl ReplicaManager {
                 && let Some(next) = check_segment(&partition, offset, limit).await
             {
                 offset = next;
-
                 if stored_at.elapsed() >= PROGRESS_INTERVAL {
-                    store(
-                        directory,
-                        CheckProgress {
-                            next: Some((name.clone(), offset)),
-                            ..progress.clone()
-                        },
-                    )
-                    .await;
-
+                    let so_far = CheckProgress {
+                        next: Some((name.clone(), offset)),
+                        ..progress.clone()
+                    };
+                    store(directory, so_far).await;
                     stored_at = Instant::now();
                 }
             }
         }
 
-        store(
-            directory,
-            CheckProgress {
-                completed_ms: Some(clock.now_ms()),
-                ..progress
-            },
-        )
-        .await;
+        progress.completed_ms = Some(clock.now_ms());
+        store(directory, progress).await;
 
         tracing::debug!(directory = %directory.path().display(), "checked all segments of a log directory");
     }
@@ -185,13 +174,10 @@ async fn check_segment(
     limit: &RateLimit,
 ) -> Option<Offset> {
     let mut check = loop {
-        match on_disk(partition, move |it| {
-            it.with_open_log(|log| log.begin_check(offset))
-        })
-        .await??
-        {
+        let begin = move |it: &Partition| it.with_open_log(|log| log.begin_check(offset));
+        match on_disk(partition, begin).await?? {
             Ok(check) => break check?,
-            Err(error) if Fault::of(&error) == Fault::Shortage => sleep(SHORTAGE_PAUSE).await,
+            Err(error) if Fault::of(&error) == Fault::Shortage => sleep(SHORTAGE_DELAY).await,
             Err(error) => {
                 report_unchecked(partition, offset, &error);
                 return None;
@@ -251,7 +237,6 @@ impl Partition {
                     of_batch,
                 },
             );
-
             self.suspect_damage(log_end_offset.plus(-1));
         }
     }
@@ -266,7 +251,6 @@ impl Partition {
             .lock()
             .get(&self.key())
             .copied();
-
         let doubted = doubted.filter(|it| it.log_end_offset == end && it.listed == listed);
         doubted.map_or(listed, |doubted| listed.min(Some(doubted.of_batch)))
     }

@@ -41,39 +41,39 @@ impl Partition {
         let epoch = self
             .certain_epoch_before(end)
             .or_else(|| self.reader().leader_epoch_at(end));
-        let Some(batch) = self
+
+        let unconfirmed = self
             .repairs()
             .unconfirmed_batches
             .lock()
             .get(&self.key())
-            .copied()
-        else {
+            .copied();
+        let Some(batch) = unconfirmed else {
             return (epoch, end);
         };
 
         let epoch = batch
             .earlier_epoch
             .map_or(epoch, |earlier| epoch.min(Some(earlier)));
-        (
-            epoch,
-            if batch.follows_gap {
-                batch.previous_end
-            } else {
-                end
-            },
-        )
+        let end = if batch.follows_gap {
+            batch.previous_end
+        } else {
+            end
+        };
+        (epoch, end)
     }
 
     /// Sets an unconfirmed last batch aside. This has to precede the first fetch: a raised offset would make that skip
     /// records, and a raised epoch would hide a divergence. Blocks.
     pub(crate) fn give_up_unconfirmed_batch(&self, followed: FollowedLeader) {
-        // A restart takes a replica out of the ISR. One that is in it nevertheless must keep all its records.
-        let Some(batch) = self
-            .take_unconfirmed_batch()
-            .filter(|_| !followed.was_in_sync)
-        else {
+        let Some(batch) = self.take_unconfirmed_batch() else {
             return;
         };
+
+        // A restart takes a replica out of the ISR. One that is in it nevertheless must keep all its records.
+        if followed.was_in_sync {
+            return;
+        }
 
         tracing::info!(
             topic_partition = %self.topic_partition(),

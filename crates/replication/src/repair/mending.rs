@@ -27,7 +27,7 @@ use crate::replica_manager::ReplicaManager;
 use crate::traffic::rate_limit::RateLimit;
 use crate::{AppendCompletion, RequiredAcks};
 
-/// The pauses between the rounds while damage remains.
+/// The delays between the rounds while damage remains.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
 /// A log of this size is copied in about a second, for which producers may wait.
 const QUICK_RESYNC_BYTES: u64 = 32 * 1024 * 1024;
@@ -35,7 +35,7 @@ const QUICK_RESYNC_BYTES: u64 = 32 * 1024 * 1024;
 /// Why a segment was not repaired.
 #[derive(Debug, thiserror::Error)]
 enum RepairError {
-    /// The next round decides anew.
+    /// The next round decides again.
     #[error("the partition has changed meanwhile")]
     Outdated,
     #[error("the disk has no room for a new segment of {0} bytes")]
@@ -54,10 +54,10 @@ struct Patient {
 
 /// Repairs replicas until the manager is dropped.
 pub(crate) async fn run(manager: Weak<ReplicaManager>, limit: Arc<RateLimit>) {
-    let Some(shared) = manager
+    let shared = manager
         .upgrade()
-        .map(|manager| Arc::clone(manager.shared()))
-    else {
+        .map(|manager| Arc::clone(manager.shared()));
+    let Some(shared) = shared else {
         return;
     };
 
@@ -82,12 +82,12 @@ pub(crate) async fn run(manager: Weak<ReplicaManager>, limit: Arc<RateLimit>) {
         let is_healthy = manager.damaged_partitions().is_empty();
         drop(manager);
 
-        let pause = if is_healthy {
+        let delay = if is_healthy {
             Duration::MAX
         } else {
             BACKOFF.pause_after(rounds)
         };
-        let has_new_damage = timeout(pause, repairs.has_new_damage.notified())
+        let has_new_damage = timeout(delay, repairs.has_new_damage.notified())
             .await
             .is_ok();
         rounds = if has_new_damage {
@@ -137,6 +137,7 @@ impl ReplicaManager {
             others.partition(|id| image.broker(*id).is_some_and(|broker| !broker.fenced));
         let mut sources =
             Sources::new(Arc::clone(self.peers()), Arc::clone(&partition), live, down);
+
         on_disk(&partition, Partition::forget_refetched_end).await?;
 
         let segments = partition.reader().damaged_segments();
@@ -155,13 +156,12 @@ impl ReplicaManager {
         if let (Some(first), Some(last)) = (holes.first(), holes.last()) {
             let is_compacted = partition.is_compacted();
             // A compacted log is copied as a whole, so a replica that ends before one of the holes is of no use.
-            let answers = sources
-                .ask_all(if is_compacted {
-                    last.end.plus(-1)
-                } else {
-                    first.start
-                })
-                .await;
+            let asked_offset = if is_compacted {
+                last.end.plus(-1)
+            } else {
+                first.start
+            };
+            let answers = sources.ask_all(asked_offset).await;
 
             let is_healthy = |(id, answer): &&(BrokerId, FetchRepairResponse)| {
                 let is_whole_compacted_log =
@@ -178,18 +178,18 @@ impl ReplicaManager {
             diagnosis.better_leaders = healthy.iter().chain(&sources.absent).copied().collect();
 
             if !is_compacted {
-                repairable
-                    .extend(survey(&partition, &segments, &mut sources, &mut diagnosis).await?);
+                let surveyed = survey(&partition, &segments, &mut sources, &mut diagnosis).await?;
+                repairable.extend(surveyed);
             } else if healthy.is_empty() && placed.leader == Some(self.node_id()) {
                 // Only the leader gives up records. The others then copy its log, so that all end up equal.
                 diagnosis.lost = holes;
             } else {
-                // If a leader that cannot tell its health is damaged, too, an intact replica remains.
+                // If a leader that cannot report its health is damaged, too, an intact replica remains.
                 let has_silent_leader =
                     placed.leader.is_some_and(|id| sources.absent.contains(&id));
                 let trusts_silent = has_silent_leader && !healthy.is_empty();
                 let copying = self
-                    .copy_anew(&partition, placed, answers, trusts_silent)
+                    .copy_again(&partition, placed, answers, trusts_silent)
                     .await;
                 diagnosis.obstacle = copying.err().map(str::to_owned);
             }
@@ -198,11 +198,13 @@ impl ReplicaManager {
                 .absent
                 .iter()
                 .find(|id| image.is_active(**id) && placed.isr.contains(id));
-            if let Some(id) = running.filter(|_| !diagnosis.lost.is_empty()) {
+            if !diagnosis.lost.is_empty()
+                && let Some(id) = running
+            {
                 diagnosis.lost.clear();
                 diagnosis.obstacle = Some(format!(
                     "broker {id} is in sync and provides no records; if it runs Apache Kafka or an earlier release, copy \
-                     this replica anew"
+                     this replica again"
                 ));
             }
 
@@ -211,7 +213,7 @@ impl ReplicaManager {
         }
 
         if !repairable.is_empty() && diagnosis.obstacle.is_none() {
-            // That of the last attempt holds until another one has ended.
+            // The obstacle of the last attempt holds until another one has ended.
             diagnosis.obstacle = partition.diagnosis().obstacle;
         }
 
@@ -223,9 +225,9 @@ impl ReplicaManager {
         })
     }
 
-    /// Lets a follower copy a compacted log anew: replicas compact at different times, so their segments do not fit
+    /// Lets a follower copy a compacted log again: replicas compact at different times, so their segments do not fit
     /// together. With `trusts_silent`, a leader that has not answered will do. Returns what stands in the way.
-    async fn copy_anew(
+    async fn copy_again(
         &self,
         partition: &Arc<Partition>,
         placed: &PartitionImage,
@@ -235,13 +237,15 @@ impl ReplicaManager {
         let of_leader = answers
             .iter()
             .find(|(id, answer)| Some(*id) == placed.leader && !answer.has_damage);
-        let leaders_start = of_leader.map(|(_, answer)| Offset(answer.log_start_offset.max(0)));
-        let Some(start) =
-            leaders_start.or(trusts_silent.then(|| partition.reader().log_start_offset()))
-        else {
+
+        let start = if let Some((_, answer)) = of_leader {
+            Offset(answer.log_start_offset.max(0))
+        } else if trusts_silent {
+            partition.reader().log_start_offset()
+        } else {
             partition.end_resync_for_repair();
             return Err(
-                "a compacted log is copied anew once a healthy replica leads, or its leader's loss is accepted",
+                "a compacted log is copied again once a healthy replica leads, or its leader's loss is accepted",
             );
         };
 
@@ -251,18 +255,18 @@ impl ReplicaManager {
 
         let own = self.node_id();
         if placed.isr.contains(&own) {
-            if answers
-                .iter()
-                .any(|(id, answer)| answer.has_damage && *id < own && placed.isr.contains(id))
-            {
-                return Err("another damaged replica is copied anew first");
+            let goes_first = |(id, answer): &(BrokerId, FetchRepairResponse)| {
+                answer.has_damage && *id < own && placed.isr.contains(id)
+            };
+            if answers.iter().any(goes_first) {
+                return Err("another damaged replica is copied again first");
             }
 
             if !partition.can_leave_isr(placed)
                 && partition.reader().size_bytes() > QUICK_RESYNC_BYTES
             {
                 return Err(
-                    "copying the compacted log anew would leave fewer in-sync replicas than min.insync.replicas",
+                    "copying the compacted log again would leave fewer in-sync replicas than min.insync.replicas",
                 );
             }
         }
@@ -282,7 +286,7 @@ impl ReplicaManager {
     }
 }
 
-/// Finds the segments for which another replica or the bucket has records, and notes which records nobody has.
+/// Finds the segments for which another replica or the bucket has records, and notes which records none of them has.
 async fn survey(
     partition: &Arc<Partition>,
     segments: &[DamagedSegment],
@@ -345,7 +349,7 @@ async fn survey(
 }
 
 impl Patient {
-    /// Returns the number of segments that were replaced.
+    /// Repairs the segments that can be improved. Returns the number of segments that were replaced.
     async fn repair(mut self, limit: &RateLimit) -> usize {
         let mut count = 0;
         for segment in std::mem::take(&mut self.repairable) {
@@ -466,16 +470,13 @@ impl Partition {
             }
         }
 
-        if let Some(obstacle) = diagnosis
-            .obstacle
-            .as_ref()
-            .filter(|_| before.obstacle.is_none())
+        if before.obstacle.is_none()
+            && let Some(obstacle) = &diagnosis.obstacle
         {
             tracing::warn!(%topic_partition, obstacle, "the repair of a replica has to wait");
         }
 
         let has_other_leaders = before.better_leaders != diagnosis.better_leaders;
-
         if let Some((_, known)) = self.repairs().damaged.lock().get_mut(&self.key()) {
             *known = diagnosis;
         }
@@ -504,15 +505,17 @@ impl Partition {
         image.isr.len() > usize::try_from(self.config().min_insync_replicas).unwrap_or(usize::MAX)
     }
 
-    /// A copy from a damaged leader would never end, and keep this replica from following meanwhile.
+    /// Cancels a running resync. A copy from a damaged leader would never end, and keep this replica from following
+    /// meanwhile.
     fn end_resync_for_repair(&self) {
         let leader_epoch = self
             .role
             .read()
             .follower()
             .map(|follower| follower.followed.leader_epoch);
-
-        if let Some(leader_epoch) = leader_epoch.filter(|_| self.is_resyncing()) {
+        if let Some(leader_epoch) = leader_epoch
+            && self.is_resyncing()
+        {
             self.cancel_resync(leader_epoch);
             self.mark();
             self.directory().notify();
@@ -527,13 +530,11 @@ impl Partition {
             .damage()
             .iter()
             .any(|damage| damage.kind == DamageKind::LostEnd);
-
         let is_compared = self
             .role
             .read()
             .follower()
             .is_some_and(|it| it.is_compared_with_leader());
-
         if has_lost_end && is_compared && !self.lags() {
             match log.forget_lost_end() {
                 Ok(()) => {
@@ -544,7 +545,7 @@ impl Partition {
         }
     }
 
-    /// Lets readers pass over damaged records. Blocks.
+    /// Lets readers skip damaged records. Blocks.
     pub(super) fn give_up(&self, offsets: &Range<Offset>) -> io::Result<()> {
         let _operation = self.directory().operation();
         self.lock_log()
@@ -566,10 +567,10 @@ impl Partition {
         Ok(())
     }
 
-    /// A reader only passes a gap when it gets the batch behind it. Has no effect unless this replica leads.
+    /// Appends an empty batch, because a reader only passes a gap when it gets the batch after it. Has no effect unless
+    /// this replica leads.
     fn append_placeholder(&self) {
         let mut bytes = encode_placeholder(1, self.environment.clock.now_ms());
-
         if self.topic_partition().topic.is_internal() {
             // Kafka's transaction coordinator would try to parse the marker.
             let header = BatchHeader::decode(&bytes).expect("built here");
@@ -589,7 +590,6 @@ impl Partition {
             0,
             None,
         );
-
         self.drain_appends_of_others();
     }
 
@@ -612,7 +612,7 @@ impl Partition {
             .ok_or(RepairError::Outdated)
     }
 
-    /// A repair leaves the room that producers need.
+    /// Checks that a repair leaves the room that producers need.
     fn check_room_for_repair(&self, size_bytes: u64) -> Result<(), RepairError> {
         let space = self.directory().read_space(&*self.environment.disk)?;
         // Some file systems do not know their size.
@@ -625,7 +625,7 @@ impl Partition {
         }
     }
 
-    /// Blocks.
+    /// Puts a repaired segment in the place of the damaged one. Blocks.
     fn replace_damaged(&self, repaired: RepairedSegment) -> Result<(), RepairError> {
         match self.lock_log().remove(Removal::Repair(Box::new(repaired))) {
             Ok(()) => {}

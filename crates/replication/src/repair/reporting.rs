@@ -18,17 +18,17 @@ const NO_LEADER: &str = "the partition has no leader; if that lasts while all it
 /// What can become of records that a replica lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Prospect {
-    /// Another replica has them, or may have them.
+    /// Another replica has the records, or may have them.
     Repair {
         /// Why the repair has to wait, if it has.
         obstacle: Option<String>,
     },
-    /// None of the replicas that answer can provide them.
+    /// None of the replicas that answer can provide the records.
     Lost {
         /// The replicas that do not answer.
         absent: Vec<BrokerId>,
     },
-    /// They were lost from the end of the log, and other records get their offsets.
+    /// The records were lost from the end of the log, and other records get their offsets.
     Reused,
 }
 
@@ -49,9 +49,9 @@ impl Prospect {
 pub struct DamageReport {
     /// The partition.
     pub topic_partition: TopicPartition,
-    /// Their offsets.
+    /// The offsets of the records.
     pub offsets: Range<Offset>,
-    /// What can become of them.
+    /// What can become of the records.
     pub prospect: Prospect,
 }
 
@@ -135,7 +135,7 @@ impl ReplicaManager {
             .map(|time_ms| self.age_of(time_ms))
     }
 
-    /// 0 for a time in the future.
+    /// The time since `time_ms`, or 0 if that is in the future.
     pub(super) fn age_of(&self, time_ms: i64) -> Duration {
         let age_ms = self.environment().clock.now_ms().saturating_sub(time_ms);
         Duration::from_millis(u64::try_from(age_ms).unwrap_or(0))
@@ -185,12 +185,8 @@ impl Partition {
                 DamageKind::Reused => add(start..end, &Prospect::Reused),
                 DamageKind::LostEnd => {
                     let has_no_leader = matches!(*self.role.read(), Role::Idle);
-                    add(
-                        start..end,
-                        &Prospect::Repair {
-                            obstacle: has_no_leader.then(|| NO_LEADER.to_owned()),
-                        },
-                    );
+                    let obstacle = has_no_leader.then(|| NO_LEADER.to_owned());
+                    add(start..end, &Prospect::Repair { obstacle });
                 }
                 DamageKind::Unreadable => {
                     for offsets in diagnosis.lost.iter().filter(|offsets| offsets.start < end) {
@@ -224,11 +220,12 @@ impl Partition {
         };
         let mut reports = self.damage_reports().into_iter().filter(includes);
         let report = reports.find(|report| !matches!(report.prospect, Prospect::Repair { .. }));
-        match report
-            .filter(|_| start < offsets.end)
-            .ok_or(AcceptLossError::NotLost)?
-            .prospect
-        {
+        let report = report.ok_or(AcceptLossError::NotLost)?;
+        if start >= offsets.end {
+            return Err(AcceptLossError::NotLost);
+        }
+
+        match report.prospect {
             Prospect::Lost { absent } if !absent.is_empty() && !ignores_absent => Err(
                 AcceptLossError::Absent(absent.iter().map(|id| id.0).collect()),
             ),

@@ -18,10 +18,10 @@ use crate::peers::Peers;
 /// The size of the records in a response, unless one batch is larger.
 const RESPONSE_BYTES: usize = 1024 * 1024;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause between two looks for a download from the bucket.
-const DOWNLOAD_PAUSE: Duration = Duration::from_millis(20);
+/// The time between two checks for a download from the bucket.
+const DOWNLOAD_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Asks one replica for the records with these offsets. `None` if it cannot tell.
+/// Asks one replica for the records with these offsets. `None` if it cannot answer.
 pub(crate) async fn ask(
     peers: &dyn Peers,
     broker: BrokerId,
@@ -49,9 +49,9 @@ pub(super) enum Supply {
     /// A replica has batches up to this offset that do not fit. Either it has diverged, and will truncate them, or this
     /// log has wrong leader epochs. They do not count as lost.
     Unfit(Offset),
-    /// No replica has the records, and the bucket cannot tell, for this reason.
+    /// No replica has the records, and the bucket cannot answer, for this reason.
     Unknown(String),
-    /// None of those that answer has the records before `end`.
+    /// None of the replicas that answer has the records before `end`.
     Nothing {
         end: Offset,
         /// Whether an operator has given them up on one of these replicas, or all others agree that the log has a gap
@@ -64,7 +64,7 @@ pub(super) enum Supply {
 pub(super) struct Sources {
     peers: Arc<dyn Peers>,
     partition: Arc<Partition>,
-    /// The one that has provided records last comes first.
+    /// The replicas that answer. The one that has provided records last comes first.
     pub(super) answering: Vec<BrokerId>,
     pub(super) absent: Vec<BrokerId>,
 }
@@ -88,11 +88,9 @@ impl Sources {
     pub(super) async fn ask_all(&mut self, offset: Offset) -> Vec<(BrokerId, FetchRepairResponse)> {
         let mut answers = Vec::new();
         for broker in self.answering.clone() {
-            answers.extend(
-                self.ask(broker, offset..offset.plus(1))
-                    .await
-                    .map(|answer| (broker, answer)),
-            );
+            if let Some(answer) = self.ask(broker, offset..offset.plus(1)).await {
+                answers.push((broker, answer));
+            }
         }
 
         answers
@@ -114,7 +112,6 @@ impl Sources {
             }
 
             has_unfit |= !answer.records.is_empty();
-
             let unfit_end = batch_headers(&answer.records)
                 .last()
                 .map(|last| last.last_offset().saturating_add(1));
@@ -144,7 +141,7 @@ impl Sources {
         }
     }
 
-    /// Returns no bytes if the topic is not tiered, or the record was never uploaded.
+    /// Reads records from the bucket. Returns no bytes if the topic is not tiered, or the record was never uploaded.
     async fn ask_bucket(&self, offset: Offset) -> Result<Bytes, ReadError> {
         if !self.partition.reader().was_tiered() {
             return Ok(Bytes::new());
@@ -164,7 +161,7 @@ impl Sources {
                 }
             }
 
-            sleep(DOWNLOAD_PAUSE).await;
+            sleep(DOWNLOAD_CHECK_INTERVAL).await;
         }
     }
 
@@ -203,10 +200,8 @@ impl Partition {
             ..FetchRepairResponse::default()
         };
 
-        match reader
-            .read_intact(offsets, RESPONSE_BYTES)
-            .map_err(|error| self.read_error(error))?
-        {
+        let intact = reader.read_intact(offsets, RESPONSE_BYTES);
+        match intact.map_err(|error| self.read_error(error))? {
             IntactRecords::Found(records) => response.records = records,
             IntactRecords::Absent { end } => response.lacking_end_offset = end.0,
             IntactRecords::Gap { end } => {
@@ -219,11 +214,11 @@ impl Partition {
                 response.is_unreadable = !is_accepted;
                 response.has_damage |= !is_accepted;
 
-                if !reader
+                let is_known = reader
                     .damage()
                     .iter()
-                    .any(|known| known.offsets.contains(&offsets.start))
-                {
+                    .any(|known| known.offsets.contains(&offsets.start));
+                if !is_known {
                     self.suspect_damage(offsets.start);
                 }
             }

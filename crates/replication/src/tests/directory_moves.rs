@@ -366,7 +366,7 @@ async fn folder_that_a_power_failure_brings_back_is_no_duplicate() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn replica_that_moved_to_a_lost_directory_is_not_created_anew() {
+async fn replica_that_moved_to_a_lost_directory_is_not_created_again() {
     let (disk, environment) = new_world(&FOLDERS);
 
     // The controller has not learned of the move.

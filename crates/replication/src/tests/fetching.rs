@@ -397,7 +397,9 @@ async fn other_partitions_do_not_wait_for_a_slow_flush() {
 
     let (_, answer) = next(&mut requests).await;
     let flushes = std::mem::take(&mut *stuck.0.lock());
-    flushes.into_iter().for_each(|flush| flush());
+    for flush in flushes {
+        flush();
+    }
     answer.send(FetchResponse::default()).unwrap();
 
     let (request, _answer) = next(&mut requests).await;
@@ -497,7 +499,9 @@ async fn follower_goes_on_fetching_during_a_flush_for_a_coordinator_and_reports_
 
     let (_, answer) = next(&mut requests).await;
     let flushes = std::mem::take(&mut *stuck.0.lock());
-    flushes.into_iter().for_each(|flush| flush());
+    for flush in flushes {
+        flush();
+    }
     answer.send(FetchResponse::default()).unwrap();
 
     let (request, _answer) = next(&mut requests).await;
@@ -626,7 +630,9 @@ async fn partition_is_not_fetched_while_a_pool_appends_to_it() {
     assert_eq!(end(&slow.partition), Offset(0), "the lane has not written");
 
     let appends = std::mem::take(&mut *stuck.0.lock());
-    appends.into_iter().for_each(|append| append());
+    for append in appends {
+        append();
+    }
     answer.send(FetchResponse::default()).unwrap();
 
     let (request, _answer) = next(&mut requests).await;
@@ -637,7 +643,7 @@ async fn partition_is_not_fetched_while_a_pool_appends_to_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn batch_behind_a_gap_is_taken_only_if_its_offset_can_be_right() {
+async fn batch_after_a_gap_is_taken_only_if_its_offset_can_be_right() {
     // The batches that the leader's file has, one by one or in one response, and the end of the follower's log.
     let cases: [(&[i64], i64); 5] = [
         (&[0, 1, 65_538, 3], 2),
@@ -678,7 +684,7 @@ async fn batch_behind_a_gap_is_taken_only_if_its_offset_can_be_right() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn batch_of_an_unknown_leader_epoch_is_fetched_again_only_after_a_pause() {
+async fn batch_of_an_unknown_leader_epoch_is_fetched_again_only_after_a_delay() {
     let fixture = fixture(config());
     let (fetchers, mut requests) = fetchers(&fixture);
     let partition = &fixture.partition;

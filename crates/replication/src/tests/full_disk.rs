@@ -405,7 +405,7 @@ async fn replica_without_room_is_withdrawn_while_others_are_in_sync() {
     assert_eq!(
         reported(&manager, &mut metadata, &[1], directory.id()),
         [],
-        "nobody else can serve the records"
+        "no other replica can serve the records"
     );
 
     let withdrawn = match reported(&manager, &mut metadata, &[1, 2], directory.id())[..] {
@@ -490,7 +490,7 @@ async fn replica_without_its_files_is_reported_as_lost_while_others_are_in_sync(
     assert_eq!(
         reported(&manager, &mut metadata, &[1], directory),
         [],
-        "nobody else can lead"
+        "no other replica can lead"
     );
     assert_eq!(
         reported(&manager, &mut metadata, &[1, 2], directory),

@@ -155,7 +155,7 @@ async fn try_start(
     unopened: Vec<UnopenedDirectory>,
     image: &Arc<Image>,
 ) -> Result<Arc<ReplicaManager>, StartError> {
-    start_among(environment, folders, unopened, image, Arc::new(Nobody)).await
+    start_among(environment, folders, unopened, image, Arc::new(NoPeers)).await
 }
 
 /// Starts a manager that reaches other brokers through `peers`.
@@ -213,13 +213,13 @@ pub(super) fn options(
 
 /// Reaches no other process.
 #[derive(Debug)]
-pub(super) struct Nobody;
+pub(super) struct NoPeers;
 
 pub(super) fn unreachable<'a, T>() -> BoxFuture<'a, Result<T, PeerError>> {
     Box::pin(async { Err(PeerError("alone".to_owned())) })
 }
 
-impl Peers for Nobody {
+impl Peers for NoPeers {
     fn fetch(
         &self,
         _leader: BrokerId,

@@ -9,7 +9,7 @@ use dohle_protocol::record_batch::BatchBuilder;
 use dohle_protocol::transactions::TransactionCheck;
 use dohle_protocol::validation::ValidatedBatch;
 
-use super::manager::{Metadata, Nobody, new_world, options, topic};
+use super::manager::{Metadata, NoPeers, new_world, options, topic};
 use crate::leading::append_completion::AppendCompletion;
 use crate::leading::append_queue::RequiredAcks;
 use crate::partition::Partition;
@@ -39,7 +39,7 @@ async fn idle_producers_of_one_partition_make_room_in_another_after_five_minutes
     let mut metadata = Metadata(Arc::default());
     metadata.change(&topic("orders", 1, 2));
 
-    let unlimited = options(&environment, &["/a"], Vec::new(), Arc::new(Nobody));
+    let unlimited = options(&environment, &["/a"], Vec::new(), Arc::new(NoPeers));
     let limited = ReplicaManagerOptions {
         producers_bytes: Some(2048),
         ..unlimited

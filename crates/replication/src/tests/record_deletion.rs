@@ -13,7 +13,7 @@ use crate::leading::record_deletion::DeleteRecordsError;
 use crate::partition::fetch_waiters::{AwaitedEnd, FetchWaiter};
 use crate::partition::{CloseReason, PartitionError};
 
-fn nobody(_: BrokerId) -> bool {
+fn none_is_live(_: BrokerId) -> bool {
     false
 }
 
@@ -31,7 +31,7 @@ async fn delete_records_raises_the_log_start_and_never_lowers_it() {
         Offset(2)
     );
     assert_eq!(
-        (start(), partition.low_watermark(nobody).unwrap()),
+        (start(), partition.low_watermark(none_is_live).unwrap()),
         (Offset(2), Some(Offset(2)))
     );
 
@@ -164,7 +164,7 @@ async fn only_the_leader_deletes_records() {
         ),
         "{refused}"
     );
-    assert!(partition.low_watermark(nobody).is_err());
+    assert!(partition.low_watermark(none_is_live).is_err());
     assert_eq!(
         partition.producers().unwrap(),
         [],

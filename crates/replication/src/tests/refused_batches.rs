@@ -1,4 +1,4 @@
-//! What happens to the batches that a producer has sent behind a refused one.
+//! What happens to the batches that a producer has sent after a refused one.
 
 use std::time::Duration;
 

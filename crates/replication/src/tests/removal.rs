@@ -180,7 +180,7 @@ async fn high_watermark_stays_within_the_log_after_each_removal() {
 
 /// Otherwise it would join the ISR at once, without any of the leader's records.
 #[tokio::test(start_paused = true)]
-async fn follower_that_begins_behind_the_end_of_its_leader_copies_everything() {
+async fn follower_that_begins_after_the_end_of_its_leader_copies_everything() {
     let fixture = follower().await;
     fixture
         .partition
@@ -250,7 +250,7 @@ async fn follower_adopts_no_start_beyond_its_end() {
 
 #[tokio::test(start_paused = true)]
 async fn records_beyond_those_in_the_bucket_are_set_aside() {
-    for (offset, is_kept) in [(10, false), (6, true)] {
+    for (offset, is_set_aside) in [(10, false), (6, true)] {
         let fixture = follower().await;
         fixture
             .partition
@@ -262,7 +262,7 @@ async fn records_beyond_those_in_the_bucket_are_set_aside() {
                 end(&fixture.partition),
                 fixture.directory.set_aside_bytes() > 0
             ),
-            (Offset(offset), is_kept)
+            (Offset(offset), is_set_aside)
         );
     }
 }
@@ -377,7 +377,7 @@ async fn follower_deletes_the_segments_before_the_start_of_its_leader_at_once() 
     }
 }
 
-/// If it began anew at the leader's start, it would be in the ISR without the committed records.
+/// If it began again at the leader's start, it would be in the ISR without the committed records.
 #[tokio::test(start_paused = true)]
 async fn in_sync_replica_whose_whole_log_has_expired_keeps_its_end_after_a_hand_over() {
     let Fixture { partition, .. } = &fixture(TopicConfig::default());

@@ -1,4 +1,4 @@
-//! The records that a replica truncates are kept, within their limits.
+//! The records that a replica truncates are set aside, within their limits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,7 +80,7 @@ fn truncate(Fixture { partition, .. }: &Fixture, offset: i64) {
 }
 
 /// The numbers of the records in each folder, in the order in which these give way.
-fn kept(
+fn set_aside(
     Fixture {
         disk, directory, ..
     }: &Fixture,
@@ -141,7 +141,7 @@ async fn truncated_records_survive_a_power_failure() {
     let fixture = ten_lasting_records().await;
     truncate(&fixture, 4);
     fixture.disk.power_loss();
-    assert_eq!(kept(&fixture), [[4, 5, 6, 7, 8, 9]]);
+    assert_eq!(set_aside(&fixture), [[4, 5, 6, 7, 8, 9]]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -159,7 +159,7 @@ async fn oldest_records_give_way_to_each_limit() {
         };
         delete(&fixture, retention, missing_bytes);
 
-        kept(&fixture).concat()
+        set_aside(&fixture).concat()
     };
 
     assert_eq!(delete(None, None, 0), [9, 8, 7, 6]);
@@ -179,13 +179,13 @@ async fn full_disk_does_not_keep_a_replica_from_truncating() {
         .set_capacity_bytes(Some(fixture.disk.used_bytes()));
     truncate(&fixture, 4);
     assert!(
-        !kept(&fixture).concat().contains(&4),
+        !set_aside(&fixture).concat().contains(&4),
         "a copy would have needed room"
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn expired_records_from_before_a_rebuild_are_kept_on_the_first_day_unless_a_user_has_deleted_them()
+async fn expired_records_from_before_a_rebuild_are_set_aside_on_the_first_day_unless_a_user_has_deleted_them()
  {
     for (first_epoch, hours, expected) in [
         (1, 23, &[3, 4, 5, 6, 7, 8, 9][..]),
@@ -209,7 +209,7 @@ async fn expired_records_from_before_a_rebuild_are_kept_on_the_first_day_unless_
 
         fixture.disk.power_loss();
         assert_eq!(
-            kept(&fixture).concat(),
+            set_aside(&fixture).concat(),
             expected,
             "{hours} hours after a rebuild at epoch {first_epoch}"
         );
@@ -234,7 +234,7 @@ async fn expired_records_give_way_before_those_that_a_leader_lacks() {
             size_bytes: None,
         };
         delete(&fixture, retention, missing_bytes);
-        assert_eq!(kept(&fixture), [left.collect::<Vec<u8>>()]);
+        assert_eq!(set_aside(&fixture), [left.collect::<Vec<u8>>()]);
     }
 }
 
@@ -261,7 +261,7 @@ async fn only_expired_records_leave_a_tenth_of_the_disk_free() {
         fixture
             .directory
             .delete_set_aside_for_room(&fixture.environment, space);
-        assert_eq!(kept(&fixture).concat(), Vec::from_iter(first..10));
+        assert_eq!(set_aside(&fixture).concat(), Vec::from_iter(first..10));
     }
 }
 
@@ -316,7 +316,7 @@ async fn follower_sets_aside_what_lies_before_the_start_of_a_new_leader_unless_i
         assert_eq!(
             (
                 partition.reader().log_start_offset(),
-                kept(&fixture).concat()
+                set_aside(&fixture).concat()
             ),
             (Offset(start), expected.collect())
         );
@@ -339,7 +339,7 @@ async fn records_that_a_leader_lacks_do_not_give_way_to_a_new_copy() {
     fixture
         .directory
         .delete_replaced(&fixture.environment, u64::MAX);
-    assert_eq!(kept(&fixture), [[4, 5, 6, 7, 8, 9]]);
+    assert_eq!(set_aside(&fixture), [[4, 5, 6, 7, 8, 9]]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -383,7 +383,7 @@ async fn broker_learns_of_a_rebuild_at_its_start_or_later() {
 async fn expired_records_that_a_leader_lacks_are_not_set_aside() {
     let fixture = ten_records().await;
     truncate(&fixture, 4);
-    assert_eq!(kept(&fixture), [[0; 0]; 0]);
+    assert_eq!(set_aside(&fixture), [[0; 0]; 0]);
 }
 
 #[tokio::test(start_paused = true)]

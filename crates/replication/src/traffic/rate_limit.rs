@@ -10,19 +10,19 @@ const UNLIMITED: u64 = u64::MAX;
 /// The time that the bytes of one call take at most, however low the rate is.
 const COST_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// Counts bytes, and tells how long to wait so that their rate stays below the limit.
+/// Counts bytes, and says how long to wait so that their rate stays below the limit.
 #[derive(Debug)]
 pub struct RateLimit {
-    /// After a pause, the bytes of this time may pass at once.
+    /// The window. After an idle time, the bytes of this time may pass at once.
     window: Duration,
-    /// In bytes per second.
+    /// The limit, in bytes per second.
     rate: AtomicU64,
     /// When the bytes recorded so far would have passed at exactly this rate.
     passed_at: Mutex<Instant>,
 }
 
 impl RateLimit {
-    /// Without a limit at first.
+    /// Creates a rate limit that has no limit at first.
     pub fn new(window: Duration) -> Self {
         Self {
             window,
@@ -65,6 +65,7 @@ impl RateLimit {
         let cost = u64::try_from(nanoseconds).map_or(COST_MAX, |nanoseconds| {
             Duration::from_nanos(nanoseconds).min(COST_MAX)
         });
+
         let mut passed_at = self.passed_at.lock();
         *passed_at = (*passed_at).max(Instant::now()) + cost;
     }
@@ -74,6 +75,7 @@ impl RateLimit {
         if !self.is_set() {
             return None;
         }
+
         let passed_at = *self.passed_at.lock();
         (passed_at > Instant::now() + self.window).then(|| passed_at - self.window)
     }

@@ -28,7 +28,7 @@ pub struct Throttle {
 }
 
 impl Throttle {
-    /// A throttle without a limit. After a pause, the bytes of one `window` may be sent at once.
+    /// A throttle without a limit. After an idle time, the bytes of one `window` may be sent at once.
     pub(crate) fn new(end: ThrottleSide, broker: BrokerId, window: Duration) -> Self {
         Self {
             end,

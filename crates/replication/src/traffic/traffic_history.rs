@@ -1,4 +1,4 @@
-//! Remembers earlier values of the traffic's counters, so that rates are known without anybody having scraped them.
+//! Remembers earlier values of the traffic's counters, so that rates are known even if they are never scraped.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -33,7 +33,8 @@ impl ClientTraffic {
         }
     }
 
-    /// The counters of a topic start anew if it leaves this broker and returns, so they may be lower than before.
+    /// The traffic since `earlier`. The counters of a topic start again if it leaves this broker and returns, so they
+    /// may be lower than before.
     fn since(self, earlier: Self) -> Self {
         Self {
             bytes_in: self.bytes_in.saturating_sub(earlier.bytes_in),
@@ -47,11 +48,11 @@ impl ClientTraffic {
 #[derive(Debug)]
 struct TopicSample {
     at: Instant,
-    /// Ordered by id, and without the topics that never had traffic.
+    /// The counters, ordered by id, and without the topics that never had traffic.
     topics: Vec<(TopicId, ClientTraffic)>,
 }
 
-/// The earlier values. Those of the whole broker take up to 20 KB.
+/// The earlier values of the counters. The values of the whole broker take up to 20 KB.
 #[derive(Debug)]
 pub(crate) struct TrafficHistory {
     /// The sums over all topics, the oldest first.
@@ -61,7 +62,7 @@ pub(crate) struct TrafficHistory {
 }
 
 impl TrafficHistory {
-    /// All counters are 0 at `start`.
+    /// Creates a history in which all counters are 0 at `start`.
     pub(crate) fn new(start: Instant) -> Self {
         let empty = || TopicSample {
             at: start,
@@ -80,9 +81,8 @@ impl TrafficHistory {
         let mut topics = (now.duration_since(self.newer.at) >= TOPIC_PERIOD).then(Vec::new);
         let sum = traffic.visit(|id, _, totals| {
             let counts = ClientTraffic::of(totals);
-            if let Some(topics) = topics
-                .as_mut()
-                .filter(|_| counts != ClientTraffic::default())
+            if let Some(topics) = &mut topics
+                && counts != ClientTraffic::default()
             {
                 topics.push((id, counts));
             }
@@ -92,11 +92,8 @@ impl TrafficHistory {
             self.older = std::mem::replace(&mut self.newer, TopicSample { at: now, topics });
         }
 
-        while self
-            .sums
-            .get(1)
-            .is_some_and(|(at, _)| now.duration_since(*at) >= HISTORY)
-        {
+        let is_old = |(at, _): &(Instant, ClientTraffic)| now.duration_since(*at) >= HISTORY;
+        while self.sums.get(1).is_some_and(is_old) {
             self.sums.pop_front();
         }
 

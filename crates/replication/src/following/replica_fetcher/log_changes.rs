@@ -16,13 +16,13 @@ use crate::partition::Partition;
 /// The changes that lanes have begun on the log of one partition.
 #[derive(Debug, Default)]
 pub(crate) struct LogChanges {
-    /// The lanes to a former and to the current leader may each have one.
+    /// The number of changes under way. The lanes to a former and to the current leader may each have one.
     under_way: AtomicU8,
     is_awaited: AtomicBool,
 }
 
 impl Partition {
-    /// Whether a change is under way. Its end then wakes those who watch the partition.
+    /// Whether a change is under way. Its end then wakes the waiters that watch the partition.
     pub(super) fn awaits_log_change(&self) -> bool {
         let is_under_way = || self.log_changes.under_way.load(Ordering::SeqCst) > 0;
         is_under_way() && {
@@ -48,7 +48,6 @@ impl FetcherTask {
     pub(super) fn append(&self, partition: &Arc<Partition>, fetched: FetchedRecords) -> NextStep {
         partition.begin_log_change();
         self.lane.appending.store(self.task, Ordering::SeqCst);
-
         let done = partition.try_disk(|| partition.append_as_follower(&fetched));
         let is_replaced = self
             .lane

@@ -1,4 +1,4 @@
-//! How a follower of a tiered partition passes over the records that its leader no longer has locally.
+//! How a follower of a tiered partition skips the records that its leader no longer has locally.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -32,6 +32,7 @@ impl FetcherTask {
             .peers
             .fetch_log_state(self.leader, self.number, request, deadline)
             .await?;
+
         let state = LogState {
             log_start_offset: Offset(response.log_start_offset),
             offset: Offset(response.offset),
@@ -42,19 +43,15 @@ impl FetcherTask {
                 .collect(),
             producer_snapshot: response.producer_snapshot,
         };
-
         if response.error_code != ErrorCode::None.code() || !state.is_valid() {
             let error = ErrorCode::from_code(response.error_code)
                 .map_or("an unknown error", ErrorCode::name);
             return Err(PeerError(format!(
-                "the leader does not tell the state before its local records: {error}"
+                "the leader does not report the state before its local records: {error}"
             )));
         }
 
-        Ok(self.change_in(
-            &*partition.directory().pools().upkeep,
-            partition,
-            move |it| it.follow_after(epoch, &state),
-        ))
+        let follow = move |partition: &Partition| partition.follow_after(epoch, &state);
+        Ok(self.change_in(&*partition.directory().pools().upkeep, partition, follow))
     }
 }

@@ -20,9 +20,9 @@ use crate::traffic::throttle::Throttle;
 /// The partitions that the next request leaves out, and when to look at them again.
 #[derive(Default)]
 pub(super) struct FetchPlan {
-    /// When the next of them is due.
+    /// When the next partition that is left out is due.
     pub(super) next: Option<Instant>,
-    /// The same for urgent ones.
+    /// When the next urgent partition that is left out is due.
     pub(super) next_urgent: Option<Instant>,
     /// Partitions whose records have to reach the disk first.
     pub(super) flushing: Vec<AwaitedFlush>,
@@ -37,7 +37,7 @@ pub(super) struct Obstacles<'a> {
     pub(super) throttle: &'a Throttle,
     /// `replica.fetch.backoff.ms`
     pub(super) backoff: Duration,
-    /// Is woken when a partition that waits for its disk may be fetched again.
+    /// The waiter that is woken when a partition that waits for its disk may be fetched again.
     pub(super) flushed: &'a Arc<FetchWaiter>,
 }
 
@@ -95,8 +95,9 @@ impl Planner {
     pub(super) fn plan(&mut self, lane: &Lane, obstacles: &Obstacles<'_>) -> FetchPlan {
         let mut partitions = lane.partitions.lock();
         let reassigned = std::mem::take(&mut *lane.reassigned.lock());
-        reassigned.into_iter().for_each(|key| self.activate(key));
-
+        for key in reassigned {
+            self.activate(key);
+        }
         while let Some((key, _)) = self.idle.take_marked() {
             self.active.insert(key);
         }
@@ -117,7 +118,6 @@ impl Planner {
             active,
             idle,
         } = self;
-
         idle.check(|partition, key| {
             !partition.lags() && partition.follower_position() == session.position(*key)
         });
@@ -154,7 +154,6 @@ impl Planner {
                 || lacks_space
                 || partition.lags()
                 || position.destination != Destination::Log;
-
             let is_idle = || {
                 !awaits_disk(partition)
                     && !partition.lags()
@@ -191,7 +190,6 @@ impl FetchPlan {
         if let Some(at) = followed.retry_at.max(blocked).filter(|at| *at > now) {
             self.next = earliest(self.next, at);
             followed.is_urgent &= blocked.is_none_or(|until| until <= now);
-
             if followed.is_urgent {
                 self.next_urgent = earliest(self.next_urgent, at);
             }

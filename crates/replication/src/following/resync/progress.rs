@@ -28,7 +28,7 @@ pub(crate) enum DeleteRetention {
     Fixed(Duration),
 }
 
-/// The circumstances of a response with records.
+/// The times and conditions of a response with records.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FetchRound {
     pub(crate) retention: DeleteRetention,
@@ -124,7 +124,7 @@ pub(crate) struct ResyncProgress {
     lease: GapLease,
     /// What was copied before the last gap that the lease did not cover.
     unverified: Option<Prefix>,
-    /// How far that has been read for the second time. `None` until all committed records are copied.
+    /// How far `unverified` has been read for the second time. `None` until all committed records are copied.
     reread: Option<Prefix>,
     /// Whether a second reading has shown a compaction.
     has_leader_compacted: bool,
@@ -178,7 +178,6 @@ impl ResyncProgress {
     ) -> Outcome {
         if let (Some(reread), Some(unverified)) = (&mut self.reread, self.unverified) {
             reread.extend(records, unverified.end);
-
             if reread.end < unverified.end {
                 return Outcome::Incomplete;
             }
@@ -208,7 +207,6 @@ impl ResyncProgress {
         }
 
         self.copied.extend(records, Offset(i64::MAX));
-
         if self.copied.end < required_end {
             return Outcome::Incomplete;
         }
