@@ -25,7 +25,7 @@ use crate::directories::hosted_directory::{HostedDirectory, SharedState};
 use crate::following::replica_fetcher::{FetcherSettings, ReplicaFetchers};
 use crate::hosting::PendingPartitions;
 use crate::hosting::hosted_topics::{HostedTopic, HostedTopics};
-use crate::hosting::log_opening::FoundFolders;
+use crate::hosting::log_opening::found_folders::FoundFolders;
 use crate::leading::isr_changes::IsrChanges;
 use crate::leading::leader_state::FollowerFetch;
 use crate::leading::refused_batches::RefusedBatches;
