@@ -26,7 +26,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_hours(1);
 /// A broker that is behind a backup for longer has probably come back from an old disk.
 const LAG_MAX: Duration = Duration::from_mins(1);
 
-/// A kept backup is deleted once the next one is so old, in milliseconds.
+/// A kept backup is deleted once the next one has reached this age, in milliseconds.
 const KEPT_FOR_MS: i64 = 30 * 24 * 3600 * 1000;
 
 /// What a backup is of.
@@ -42,7 +42,7 @@ impl Subject {
     /// The folder with the backups of offsets.
     pub const OFFSETS: &str = "backups/offsets";
 
-    /// The key of its object.
+    /// The key of the object with the backup of this subject.
     #[must_use]
     pub fn key(self, store: &Store) -> String {
         store.key(&format!("backups/{}", self.name()))
@@ -67,7 +67,7 @@ impl Subject {
 /// The object of one [`Subject`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Backup {
-    /// The generation of the cluster that has written it.
+    /// The generation of the cluster that has written the backup.
     pub generation: u32,
     /// Orders the writers of a generation: the offset of their metadata, or 0 for `dohle restore`.
     pub position: i64,
@@ -102,7 +102,7 @@ impl Backup {
     /// Writes a backup again in the name of this generation, unless it is missing or damaged.
     ///
     /// # Errors
-    /// The bucket's, or that a later generation has taken over.
+    /// If the bucket fails, or a later generation has taken over.
     pub async fn fence(store: &Store, subject: Subject) -> Result<(), TieringError> {
         let key = subject.key(store);
         let generation = store.claim().generation;
@@ -110,21 +110,19 @@ impl Backup {
             return Ok(());
         };
 
-        if let Some(stored) =
-            Self::decode(subject, &object.bytes).filter(|it| it.generation < generation)
+        let stored = Self::decode(subject, &object.bytes);
+        if let Some(stored) = stored
+            && stored.generation < generation
         {
-            let bytes = Self {
+            let fenced = Self {
                 generation,
                 position: 0,
                 ..stored
-            }
-            .encode(subject);
+            };
+            let bytes = fenced.encode(subject);
 
-            store
-                .writable()
-                .await?
-                .put_if(&key, bytes, Some(&object.version))
-                .await?;
+            let bucket = store.writable().await?;
+            bucket.put_if(&key, bytes, Some(&object.version)).await?;
         }
 
         Ok(())
@@ -133,7 +131,7 @@ impl Backup {
     /// Reads a backup.
     ///
     /// # Errors
-    /// The bucket's, or that it is missing or damaged.
+    /// If the bucket fails, or the backup is missing or damaged.
     pub async fn read(store: &Store, subject: Subject) -> Result<Self, TieringError> {
         let key = subject.key(store);
         let Some(object) = store.bucket().get(&key).await? else {
@@ -151,14 +149,14 @@ pub struct BackupWriter {
     is_after_start: bool,
     /// The hash, the version and the time of the last write, if that has succeeded.
     written: Option<(u64, Version, Instant)>,
-    /// The store's count before that write.
+    /// The value of [`Store::doubt_count`] before that write.
     doubt_count: u32,
     /// Since when the stored backup is ahead of this writer, and whether a copy of it is kept.
     behind: Option<(Instant, bool)>,
 }
 
 impl BackupWriter {
-    /// `rebuilt_at` is the first metadata offset of a rebuilt quorum, and otherwise 0.
+    /// Creates a writer. `rebuilt_at` is the first metadata offset of a rebuilt quorum, and otherwise 0.
     #[must_use]
     pub fn new(subject: Subject, rebuilt_at: i64) -> Self {
         Self {
@@ -185,12 +183,13 @@ impl BackupWriter {
     /// keeps the failed write from arriving later.
     ///
     /// # Errors
-    /// The bucket's, or that a later writer has stored one.
+    /// If the bucket fails, or a later writer has stored a backup.
     pub async fn write(&mut self, store: &Store, backup: &Backup) -> Result<(), TieringError> {
         let mut hasher = DefaultHasher::new();
         hasher.write(&backup.content);
-
         let hash = hasher.finish();
+
+        // An earlier write no longer counts once it is old, or the token has cast doubt on it.
         let former_doubt_count = std::mem::replace(&mut self.doubt_count, store.doubt_count());
         self.written.take_if(|(.., at)| {
             at.elapsed() >= REFRESH_INTERVAL || former_doubt_count != self.doubt_count
@@ -208,6 +207,7 @@ impl BackupWriter {
             Some((_, version, _)) => Some(version),
             None => self.replaceable(store, backup).await?,
         };
+
         let key = self.subject.key(store);
         let bytes = backup.encode(self.subject);
         let version = store
@@ -215,6 +215,7 @@ impl BackupWriter {
             .await?
             .put_if(&key, bytes, former.as_ref())
             .await?;
+
         self.written = Some((hash, version, Instant::now()));
         self.behind = None;
         self.is_after_start = false;
@@ -222,7 +223,7 @@ impl BackupWriter {
         Ok(())
     }
 
-    /// The version of the stored object, unless a later writer has written that. One of another history may be newer
+    /// The version of the stored object, unless a later writer has written it. A backup of another history may be newer
     /// whatever its position, so a copy of it is kept.
     async fn replaceable(
         &mut self,

@@ -97,7 +97,7 @@ impl BucketWatch {
                 interval = LOOK_INTERVAL_MIN;
             }
 
-            let pause = if result.is_ok() {
+            let delay = if result.is_ok() {
                 interval
             } else {
                 backoff.next_pause().min(interval)
@@ -107,7 +107,12 @@ impl BucketWatch {
                 backoff.reset();
             }
 
-            manager.note_mismatch(self.mismatch().filter(|_| result.is_ok()));
+            let mismatch = if result.is_ok() {
+                self.mismatch()
+            } else {
+                None
+            };
+            manager.note_mismatch(mismatch);
 
             if awaits_renewal {
                 manager.note_wait(self.renewal_problem());
@@ -118,7 +123,7 @@ impl BucketWatch {
             drop(manager);
             services.downloads.tidy_indexes();
 
-            let _ = timeout(pause, services.look_again.notified()).await;
+            let _ = timeout(delay, services.look_again.notified()).await;
         }
     }
 
@@ -147,7 +152,6 @@ impl BucketWatch {
         let services = Arc::clone(&self.services);
         let store = services.store.get().ok_or(TieringError::NotReady)?;
         store.owner().await?;
-
         if store.claim().is_read_only {
             return Ok(());
         }
@@ -166,18 +170,10 @@ impl BucketWatch {
 
             let folder = epoch_folder(store, self.services.node_id);
             let names = store.bucket().list(&folder).await?.objects;
-            for epoch in names
-                .iter()
-                .filter_map(|name| name.parse().ok())
-                .filter(|it| *it < self.broker_epoch.0)
-            {
-                store
-                    .remove(BucketRemoval::former_epoch(epoch_key(
-                        store,
-                        self.services.node_id,
-                        BrokerEpoch(epoch),
-                    )))
-                    .await?;
+            let epochs = names.iter().filter_map(|name| name.parse().ok());
+            for epoch in epochs.filter(|it| *it < self.broker_epoch.0) {
+                let key = epoch_key(store, self.services.node_id, BrokerEpoch(epoch));
+                store.remove(BucketRemoval::former_epoch(key)).await?;
             }
 
             self.has_probed = false;
@@ -195,19 +191,16 @@ impl BucketWatch {
     async fn look_for_others(&mut self, store: &Store) -> Result<(), TieringError> {
         let image = self.services.image.load_full();
         let mut sightings = BTreeMap::new();
-        for broker in image
+        let others = image
             .brokers()
-            .filter(|broker| broker.id != self.services.node_id && writes_epoch(broker))
-        {
+            .filter(|broker| broker.id != self.services.node_id && writes_epoch(broker));
+        for broker in others {
             let mut sighting = self.others.get(&(broker.id, broker.epoch)).copied();
-            if !matches!(sighting, Some(Sighting::Seen))
-                && store
-                    .bucket()
-                    .get(&epoch_key(store, broker.id, broker.epoch))
-                    .await?
-                    .is_some()
-            {
-                sighting = Some(Sighting::Seen);
+            if !matches!(sighting, Some(Sighting::Seen)) {
+                let key = epoch_key(store, broker.id, broker.epoch);
+                if store.bucket().get(&key).await?.is_some() {
+                    sighting = Some(Sighting::Seen);
+                }
             }
 
             sightings.insert(

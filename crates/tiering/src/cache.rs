@@ -11,27 +11,27 @@ use tokio::time::Instant;
 
 /// How long a new entry waits for its reader.
 const PROTECTION: Duration = Duration::from_secs(2);
-/// How long it waits for a reader that has been there, and may want nothing more.
+/// How long an entry waits for a reader that has already been served from it, and may want nothing more.
 const RETURN_TIME: Duration = Duration::from_millis(250);
 /// How long readers get the error of a download before it is tried again.
-pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// The same for an object that is damaged or missing, whose readers may ask without end.
-pub(crate) const DAMAGE_PAUSE: Duration = Duration::from_secs(5);
+pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// The delay before a damaged or missing object is downloaded again. Its readers may ask without end.
+pub(crate) const DAMAGE_DELAY: Duration = Duration::from_secs(5);
 /// How long an entry waits for a reader that polls rarely, as long as there is room.
 pub(crate) const AWAITED_IDLE_MAX: Duration = Duration::from_hours(7 * 24);
 
 #[derive(Debug)]
 struct Entry<V> {
-    /// [`RemoteError::Downloading`] at first.
+    /// The result of the download, which is [`RemoteError::Downloading`] at first.
     content: Result<V, RemoteError>,
     size_bytes: u64,
     arrived: Instant,
     used: Instant,
-    /// The time from its arrival on in which it is not evicted.
+    /// How long after its arrival the entry is safe from eviction.
     protection: Duration,
-    /// Whether its last reader has gone on to the next one.
+    /// Whether the entry's last reader has gone on to the next entry.
     is_passed: bool,
-    /// Whether a reader has asked for it, and has not had anything of it yet.
+    /// Whether a reader has asked for the entry, and has not been served from it yet.
     is_awaited: bool,
 }
 
@@ -45,7 +45,7 @@ impl<V> Entry<V> {
     }
 }
 
-/// Evicts the entries that were unused for longest. Only downloads that are larger than expected, or an entry that
+/// A cache that evicts the least recently used entries. Only downloads that are larger than expected, or an entry that
 /// is alone, exceed its size.
 #[derive(Debug)]
 pub(crate) struct Cache<K, V> {
@@ -73,15 +73,15 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
         self.entries.contains_key(&key)
     }
 
-    /// Returns `None` if it has to be downloaded.
+    /// Returns the content of an entry, or `None` if it has to be downloaded.
     pub(crate) fn get(&mut self, key: K) -> Option<Result<V, RemoteError>> {
         let entry = self.entries.get_mut(&key)?;
         entry.used = Instant::now();
         entry.is_passed = false;
 
         match &entry.content {
-            Err(RemoteError::Unavailable(_)) if entry.arrived.elapsed() >= RETRY_PAUSE => None,
-            Err(RemoteError::Damaged(_)) if entry.arrived.elapsed() >= DAMAGE_PAUSE => None,
+            Err(RemoteError::Unavailable(_)) if entry.arrived.elapsed() >= RETRY_DELAY => None,
+            Err(RemoteError::Damaged(_)) if entry.arrived.elapsed() >= DAMAGE_DELAY => None,
             content => Some(content.clone()),
         }
     }
@@ -109,7 +109,7 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
         entry.content.clone().ok()
     }
 
-    /// Whether a download that nobody waits for would leave half of the room to those that readers need.
+    /// Whether a download that no reader waits for would leave half of the room to those that readers need.
     pub(crate) fn has_spare_room(&self, size_bytes: u64) -> bool {
         let needed = || {
             self.entries
@@ -173,15 +173,15 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
         self.retain(|entry| !entry.content.as_ref().is_ok_and(&goes));
     }
 
-    /// Removes the entries that nobody has used for `idle_max`. A reader may take much longer to come back.
+    /// Removes the entries that have been unused for `idle_max`. A reader may take much longer to come back.
     pub(crate) fn remove_idle(&mut self, idle_max: Duration) {
         self.retain(|entry| {
-            entry.used.elapsed()
-                < if entry.is_awaited {
-                    AWAITED_IDLE_MAX
-                } else {
-                    idle_max
-                }
+            let limit = if entry.is_awaited {
+                AWAITED_IDLE_MAX
+            } else {
+                idle_max
+            };
+            entry.used.elapsed() < limit
         });
     }
 
@@ -290,7 +290,7 @@ mod tests {
         cache.finish(1, Err(error.clone()), 0);
         assert_eq!(cache.get(1), Some(Err(error)));
 
-        advance(RETRY_PAUSE).await;
+        advance(RETRY_DELAY).await;
         assert_eq!(cache.get(1), None);
     }
 

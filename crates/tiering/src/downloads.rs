@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep};
 
-use crate::cache::{AWAITED_IDLE_MAX, Cache, RETRY_PAUSE};
+use crate::cache::{AWAITED_IDLE_MAX, Cache, RETRY_DELAY};
 use crate::encoding::checksum;
 use crate::error::TieringError;
 use crate::manifest::{Manifest, RemoteSegment, SegmentId};
@@ -32,9 +32,9 @@ use crate::status::RemoteCount;
 const INDEXES_BYTES: usize = 128 << 20;
 /// The memory of an entry in a cache, without its content.
 const ENTRY_BYTES: u64 = 512;
-/// How long a chunk stays that nobody uses or waits for.
+/// How long a chunk stays that no reader uses or waits for.
 const CHUNK_IDLE_MAX: Duration = Duration::from_secs(20);
-/// A chunk in memory holds up other downloads, so it stays only so long.
+/// How long a chunk stays in memory, where it holds up other downloads.
 const MEMORY_CHUNK_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -47,7 +47,7 @@ pub(crate) struct CachedManifest {
 #[derive(Debug)]
 pub(crate) struct CachedChunk {
     pub(crate) chunk: Arc<Chunk>,
-    /// Where its file is, and the threads that close it. `None` if it is in memory.
+    /// The directory of the chunk's file, and the threads that close it. `None` if the chunk is in memory.
     pub(crate) directory: Option<(Weak<HostedDirectory>, Arc<dyn Offload>)>,
     pub(crate) arrived: Instant,
 }
@@ -76,7 +76,7 @@ pub(crate) struct Downloads {
     lookups: Semaphore,
 }
 
-/// Whether a disk can take downloads. They give way long before producers are refused.
+/// Whether a disk has room for downloads. They give way long before producers are refused.
 pub(crate) fn has_room(space: DirectorySpace, size_bytes: u64) -> bool {
     // Some file systems do not know their size.
     space.total_bytes == 0 || space.usable_bytes >= 2 * space.reserve_bytes + size_bytes
@@ -115,9 +115,9 @@ impl Downloads {
                 return permit;
             }
 
-            // Those that fill this cache may need the other one before they are done.
+            // The readers that fill this cache may need a permit for the other cache before they are done.
             drop(permit);
-            sleep(RETRY_PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
@@ -135,7 +135,7 @@ impl Downloads {
         chunks.remove_idle(CHUNK_IDLE_MAX);
     }
 
-    /// A reader needs these again each time it comes back for a chunk.
+    /// Drops the manifests and indexes that have long been unused. A reader needs them each time it comes back.
     pub(crate) fn tidy_indexes(&self) {
         self.manifests.lock().remove_idle(AWAITED_IDLE_MAX);
         self.indexes.lock().remove_idle(AWAITED_IDLE_MAX);
@@ -180,9 +180,9 @@ impl TieredReplica {
                     .lock()
                     .finish(key, content, size_bytes);
 
-                this.partition
-                    .upgrade()
-                    .inspect(|partition| partition.wake_watchers());
+                if let Some(partition) = this.partition.upgrade() {
+                    partition.wake_watchers();
+                }
             });
         }
 
@@ -197,11 +197,10 @@ impl TieredReplica {
         );
 
         match result {
-            Ok(()) => drop(
-                self.damage
-                    .lock()
-                    .take_if(|(damaged_end, _)| *damaged_end == end),
-            ),
+            Ok(()) => {
+                let mut damage = self.damage.lock();
+                damage.take_if(|(damaged_end, _)| *damaged_end == end);
+            }
             Err(error) => {
                 if error.is_damage() {
                     *self.damage.lock() = Some((end, error.clone()));
@@ -215,14 +214,12 @@ impl TieredReplica {
         let download = async |this: Arc<Self>| {
             let (manifest, version) = this.download_manifest().await?;
             let size_bytes = manifest.memory_bytes();
-            Ok((
-                CachedManifest {
-                    manifest,
-                    version,
-                    arrived: Instant::now(),
-                },
-                size_bytes,
-            ))
+            let cached = CachedManifest {
+                manifest,
+                version,
+                arrived: Instant::now(),
+            };
+            Ok((cached, size_bytes))
         };
 
         self.cached(
@@ -235,11 +232,8 @@ impl TieredReplica {
 
     async fn download_manifest(&self) -> Result<(Manifest, Version), TieringError> {
         let remote = self.remote()?;
-        let _permit = self
-            .services
-            .downloads
-            .lookup(&self.services.downloads.manifests)
-            .await;
+        let downloads = &self.services.downloads;
+        let _permit = downloads.lookup(&downloads.manifests).await;
 
         remote
             .manifest()
@@ -272,13 +266,9 @@ impl TieredReplica {
     ) -> Result<T, TieringError> {
         if let Err(TieringError::Missing(_)) = result {
             let (manifest, version) = self.download_manifest().await?;
-            if !self
-                .publish(manifest, version)
-                .manifest
-                .segments
-                .iter()
-                .any(|listed| listed.id == segment)
-            {
+            let cached = self.publish(manifest, version);
+            let segments = &cached.manifest.segments;
+            if !segments.iter().any(|listed| listed.id == segment) {
                 return Err(TieringError::Outdated);
             }
         }
@@ -291,11 +281,8 @@ impl TieredReplica {
         segment: &RemoteSegment,
     ) -> Result<Arc<SegmentIndex>, RemoteError> {
         let download = async |this: Arc<Self>, segment: RemoteSegment| {
-            let permit = this
-                .services
-                .downloads
-                .lookup(&this.services.downloads.indexes)
-                .await;
+            let downloads = &this.services.downloads;
+            let permit = downloads.lookup(&downloads.indexes).await;
             let index = this.remote()?.index(&segment).await;
             drop(permit);
 
@@ -336,9 +323,10 @@ impl TieredReplica {
         let remote = self.remote()?;
         let downloads = &self.services.downloads;
         let size_bytes = entry.size_bytes as usize;
-        downloads.quota.take(size_bytes).await;
 
+        downloads.quota.take(size_bytes).await;
         let permit = downloads.memory.take(size_bytes).await;
+
         let key = remote.chunk_key(segment, entry.offsets.start);
         let bytes = self.unless_deleted(segment, remote.get(&key).await).await?;
         self.count(RemoteCount::FetchBytes, bytes.len());
@@ -346,6 +334,7 @@ impl TieredReplica {
         let offline = || TieringError::Local("the replica is offline".to_owned());
         let partition = self.partition.upgrade().ok_or_else(offline)?;
         let directory = Arc::clone(partition.directory());
+
         let this = Arc::clone(&self);
         let content = bytes.clone();
         let store = move || {
@@ -353,10 +342,8 @@ impl TieredReplica {
                 return Err(TieringError::Damaged(key));
             }
 
-            Ok(
-                write_unnamed(&this.services.environment, &partition, &content)
-                    .map(|file| Chunk::new(&content, file)),
-            )
+            let file = write_unnamed(&this.services.environment, &partition, &content);
+            Ok(file.map(|file| Chunk::new(&content, file)))
         };
 
         // The permit stays here, so that a disk that hangs does not keep it.
@@ -365,37 +352,29 @@ impl TieredReplica {
             .await
             .ok_or_else(offline)??;
         let (chunk, directory) = match stored {
-            Ok(chunk) => (
-                chunk,
-                Some((
-                    Arc::downgrade(&directory),
-                    Arc::clone(&directory.pools().deletions),
-                )),
-            ),
+            Ok(chunk) => {
+                let deletions = &directory.pools().deletions;
+                (
+                    chunk,
+                    Some((Arc::downgrade(&directory), Arc::clone(deletions))),
+                )
+            }
             Err(error) => {
                 tracing::debug!(%error, "keeping downloaded records in memory");
-
-                (
-                    Chunk::new(
-                        &bytes,
-                        Arc::new(MemoryFile {
-                            bytes: bytes.clone(),
-                            _permit: permit,
-                        }),
-                    ),
-                    None,
-                )
+                let file = MemoryFile {
+                    bytes: bytes.clone(),
+                    _permit: permit,
+                };
+                (Chunk::new(&bytes, Arc::new(file)), None)
             }
         };
 
-        Ok((
-            CachedChunk {
-                chunk: Arc::new(chunk),
-                directory,
-                arrived: Instant::now(),
-            },
-            size_bytes,
-        ))
+        let cached = CachedChunk {
+            chunk: Arc::new(chunk),
+            directory,
+            arrived: Instant::now(),
+        };
+        Ok((cached, size_bytes))
     }
 }
 

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use dohle_model::{LeaderEpoch, Offset};
 
-/// The CRC-32C.
+/// The CRC-32C of `bytes`.
 pub(crate) fn checksum(bytes: &[u8]) -> u32 {
     crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, bytes) as u32
 }
@@ -22,9 +22,9 @@ pub fn seal(kind: [u8; 4], content: &[u8]) -> Bytes {
 #[must_use]
 pub fn unseal(kind: [u8; 4], bytes: &[u8]) -> Option<&[u8]> {
     let (covered, stored) = bytes.split_last_chunk()?;
-    covered
-        .strip_prefix(&kind)
-        .filter(|_| checksum(covered).to_be_bytes() == *stored)
+    let content = covered.strip_prefix(&kind)?;
+    let is_intact = checksum(covered).to_be_bytes() == *stored;
+    is_intact.then_some(content)
 }
 
 #[derive(Default)]
@@ -45,7 +45,9 @@ impl Encoder {
 
     pub(crate) fn list<T>(&mut self, items: &[T], mut encode: impl FnMut(&mut Self, &T)) {
         self.numbers([items.len() as i64]);
-        items.iter().for_each(|item| encode(self, item));
+        for item in items {
+            encode(self, item);
+        }
     }
 
     pub(crate) fn bytes(&mut self, bytes: &[u8]) {
@@ -60,7 +62,7 @@ impl Encoder {
     }
 }
 
-/// Its methods return `None` for anything that an [`Encoder`] has not written.
+/// Reads the content of an object. Its methods return `None` for anything that an [`Encoder`] has not written.
 pub(crate) struct Decoder<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Decoder<'a> {

@@ -22,9 +22,9 @@ pub enum TieringError {
         "the bucket lacks objects of {count} of the listed segments, first in {first}: check its lifecycle rules"
     )]
     SegmentsMissing {
-        /// Their number.
+        /// The number of incomplete segments.
         count: usize,
-        /// The key of the first one's folder.
+        /// The key of the first incomplete segment's folder.
         first: String,
     },
     /// The key of an object with a wrong checksum or content.

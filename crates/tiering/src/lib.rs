@@ -1,9 +1,35 @@
 //! Tiered storage (KIP-405). `docs/decisions/tiered-storage.md` has the layout of the bucket and the reasons.
 //!
-//! A broker with a bucket has one [`RemoteLogManager`]. It runs a task for each tiered replica, which uploads segments
-//! and applies retention (`task`), and it downloads what readers ask for (`reader`). A [`Manifest`] lists the remote
-//! segments of a partition, and makes the decisions about them. Quiet partitions share objects (`tails`), and compacted
-//! ones use manifests and segments for their backups.
+//! This crate copies the segments of a broker's partitions to a bucket, deletes the local copies, and serves reads
+//! from the bucket. It also keeps the backups of compacted topics, of the metadata and of committed offsets.
+//!
+//! # Main types
+//! - [`RemoteLogManager`] is the tiered storage of one broker. It gives each tiered or compacted replica a task
+//!   (`task`) and a reader (`reader`).
+//! - [`Store`] is the cluster's folder in the bucket, and [`RemotePartition`] the folder of one partition.
+//! - [`Manifest`] lists the remote segments of a partition, and makes the decisions about them. [`SegmentIndex`] lists
+//!   the chunks of one segment.
+//! - [`Tail`] holds the newest records of a quiet partition. Many tails share one object (`tails`).
+//! - [`backup::BackupWriter`] writes the backups of the metadata or of offsets.
+//!
+//! # The way of a segment
+//! A new leader first claims the manifest with a conditional write, which fences earlier leaders. When a segment is
+//! due, the leader uploads its chunks, then its index and its producer snapshot, and only then lists it in the
+//! manifest. A replica deletes its local copy once local retention asks for that, and the replica has found the
+//! objects in the bucket. When the segment expires, the leader unlists it, and deletes its objects after a grace
+//! period.
+//!
+//! # The way of a read
+//! The log asks the reader for an offset before its first local segment. The reader needs the manifest, the index of
+//! the segment, and one chunk. If one of them is not cached, the reader starts its download (`downloads`) and returns
+//! at once. The end of the download wakes the partition's watchers, and the fetch tries again.
+//!
+//! # What it may not do
+//! - Only the module `removal` unlists segments and deletes objects. A deletion needs a [`BucketRemoval`].
+//! - Local records go only through the gate of the crate `replication`.
+//! - The writes of a broker go through [`Store::writable`], which checks that this cluster still owns the bucket. Only
+//!   the renewal of the token and an operator's claim bypass it.
+//! - It does not depend on `broker` or `controller`. It reaches the controller through [`TokenController`].
 
 pub mod backup;
 mod bucket_watch;

@@ -60,7 +60,7 @@ pub struct RemoteLogManager {
     tiered: Mutex<BTreeMap<PartitionKey, Arc<TieredReplica>>>,
     /// The result of the last look at the bucket.
     problem: Mutex<Option<TieringError>>,
-    /// Whether that is only the usual wait after a start.
+    /// Whether `problem` is only the usual wait after a start.
     is_waiting: AtomicBool,
     /// Why another broker seems to use another bucket.
     mismatch: Mutex<Option<TieringError>>,
@@ -73,7 +73,7 @@ impl Drop for RemoteLogManager {
 }
 
 impl RemoteLogManager {
-    /// Returns at once, whatever the state of the bucket.
+    /// Starts the tasks. Returns at once, whatever the state of the bucket.
     #[must_use]
     pub fn start(options: RemoteLogManagerOptions) -> Arc<Self> {
         let services = Arc::new(Services::new(&options));
@@ -91,19 +91,18 @@ impl RemoteLogManager {
 
         let image = options.image.load();
         manager.follow(&image, image.topics().map(|topic| topic.id));
+
         services.spawn(watch.run(Arc::downgrade(&manager)));
         services.spawn(keep_renewing(Arc::clone(&services)));
         services.spawn(keep_uploading(
             Arc::downgrade(&manager),
             Arc::clone(&services),
         ));
-
         services.spawn(keep_collecting(
             Arc::downgrade(&manager),
             Arc::clone(&services),
         ));
         services.spawn(keep_gathering(Arc::clone(&services)));
-
         manager.services.spawn(async move {
             loop {
                 sleep(TIDY_INTERVAL).await;
@@ -114,7 +113,7 @@ impl RemoteLogManager {
         manager
     }
 
-    /// Ends all transfers.
+    /// Ends all tasks and their transfers.
     pub fn stop(&self) {
         drop(self.services.tasks.lock().take());
     }
@@ -176,14 +175,10 @@ impl RemoteLogManager {
                     .upgrade()
                     .is_none_or(|partition| partition.is_closed())
             });
-
             closed.for_each(drop);
 
-            for partition in replicas
-                .topic_by_id(topic)
-                .iter()
-                .flat_map(|hosted| hosted.partitions())
-            {
+            let hosted = replicas.topic_by_id(topic);
+            for partition in hosted.iter().flat_map(|hosted| hosted.partitions()) {
                 if needs_task(partition) {
                     tiered
                         .entry(partition.key())
@@ -212,13 +207,11 @@ impl RemoteLogManager {
             .reader()
             .set_remote_log(Arc::new(RemoteReader(Arc::clone(&replica))));
 
-        self.services.spawn(
-            ReplicaTask {
-                replica: Arc::clone(&replica),
-                partition: Arc::clone(partition),
-            }
-            .run(),
-        );
+        let task = ReplicaTask {
+            replica: Arc::clone(&replica),
+            partition: Arc::clone(partition),
+        };
+        self.services.spawn(task.run());
 
         replica
     }
@@ -228,7 +221,11 @@ impl RemoteLogManager {
     pub fn writable_store(&self) -> Option<Arc<Store>> {
         let is_writable =
             self.services.is_checked.load(Ordering::Acquire) && !self.services.only_reads();
-        self.services.store.get().filter(|_| is_writable).cloned()
+        if !is_writable {
+            return None;
+        }
+
+        self.services.store.get().cloned()
     }
 
     /// The state of the bucket.
@@ -237,14 +234,12 @@ impl RemoteLogManager {
         // Under the controller of an earlier release, the cluster has no folder yet, and no topic can be tiered.
         let problem = self.services.store.get().and_then(|store| {
             let is_replaced = store.is_taken_over() && !store.claim().is_read_only;
-            let problem = self
-                .problem
-                .lock()
-                .clone()
-                .filter(|_| !self.is_waiting.load(Ordering::Relaxed));
+            let problem = self.problem.lock().clone();
 
             if is_replaced {
                 Some(TieringError::TakenOver)
+            } else if self.is_waiting.load(Ordering::Relaxed) {
+                None
             } else {
                 problem
             }
@@ -304,7 +299,9 @@ impl RemoteLogManager {
 
     pub(crate) fn note_mismatch(&self, mismatch: Option<TieringError>) {
         let before = std::mem::replace(&mut *self.mismatch.lock(), mismatch.clone());
-        if let Some(error) = mismatch.filter(|_| before.is_none()) {
+        if before.is_none()
+            && let Some(error) = mismatch
+        {
             tracing::error!(bucket = %self.bucket, %error, "the brokers do not see the same bucket");
         }
     }
@@ -322,7 +319,7 @@ impl RemoteLogManager {
             .collect()
     }
 
-    /// One such replica.
+    /// The status of one replica, if it is or was tiered, or is compacted.
     #[must_use]
     pub fn partition(&self, partition: &Partition) -> Option<PartitionStatus> {
         let replica = Arc::clone(self.tiered.lock().get(&partition.key())?);
@@ -387,9 +384,9 @@ impl RemoteLogManager {
                 let folder = claim.map(|it| &it.folder);
                 let only_reads = self.services.only_reads();
                 tracing::info!(%bucket, folder, only_reads, "the bucket works");
-                self.replicas()
-                    .iter()
-                    .for_each(|replica| replica.changed.notify_one());
+                for replica in &self.replicas() {
+                    replica.changed.notify_one();
+                }
             }
             Err(error) if is_news(error) && before.as_ref() != Some(error) => {
                 tracing::error!(%bucket, %error, "cannot use the bucket; tiered topics keep their new records on the disks");
@@ -408,6 +405,7 @@ impl TieredReplica {
         let is_backed_up = self.duty(&partition) == Duty::Backup;
         let reader = partition.reader();
         let epoch = partition.leader_epoch();
+
         let progress = self.progress.lock();
         let progress = Some(&*progress).filter(|progress| progress.epoch == epoch);
         let remote = progress.and_then(|progress| progress.remote.clone());
@@ -420,12 +418,11 @@ impl TieredReplica {
             .clone()
             .filter(|(end, _)| is_readable(*end))
             .map(|(_, error)| error);
-
         let gap = remote
             .as_ref()
             .and_then(|remote| remote.gap.clone())
             .filter(|gap| is_readable(gap.end));
-        let problem = gap
+        let mut problem = gap
             .map(|gap| TieringError::Gap(gap.start, gap.end.plus(-1)))
             .or(damage);
 
@@ -433,11 +430,13 @@ impl TieredReplica {
         let is_forgotten = !config.remote_storage_enable
             && !config.remote_log_delete_on_disable
             && reader.has_remote_records();
-        let problem =
-            problem.or((is_forgotten && epoch.is_some()).then_some(TieringError::NotTiered));
+        if problem.is_none() && is_forgotten && epoch.is_some() {
+            problem = Some(TieringError::NotTiered);
+        }
 
         let (delete_lag_segments, delete_lag_bytes) =
             progress.map_or((0, 0), |progress| progress.delete_lag);
+
         let now_ms = self.services.environment.clock.now_ms();
         Some(PartitionStatus {
             is_leader: epoch.or_else(|| partition.restoring_epoch()).is_some(),

@@ -21,15 +21,15 @@ use crate::tails::LogEnd;
 /// Leader epochs and their start offsets, in ascending order.
 type Epochs = Vec<(LeaderEpoch, Offset)>;
 
-/// A leader that lacks the deleted records of an earlier epoch than so many reports them as a gap.
+/// The number of epochs whose deletions a manifest remembers. A leader reports those of earlier epochs as a gap.
 const CLEARED_EPOCHS_MAX: usize = 256;
 
 /// The name of a remote segment's folder. No two attempts to upload share one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SegmentId {
-    /// The first offset that its objects cover.
+    /// The first offset that the segment's objects cover.
     pub base_offset: Offset,
-    /// The epoch of the leader that has uploaded it.
+    /// The epoch of the leader that has uploaded the segment.
     pub leader_epoch: LeaderEpoch,
     /// A random number.
     pub attempt: u32,
@@ -61,20 +61,20 @@ impl SegmentId {
 /// An uploaded segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemoteSegment {
-    /// Its name.
+    /// The name of the segment.
     pub id: SegmentId,
-    /// The offset after those that its objects cover. Its producer snapshot is of this offset.
+    /// The offset after those that the segment's objects cover. Its producer snapshot is of this offset.
     pub stored_end: Offset,
-    /// The offsets for which the log uses it. They are all of them, unless an election was unclean.
+    /// The offsets for which the log uses the segment. These are all that it has, unless an election was unclean.
     pub offsets: Range<Offset>,
     /// The largest timestamp, or else the time of the last append, in milliseconds since 1970.
     pub newest_ms: i64,
-    /// The size of all of its batches.
+    /// The size of all batches of the segment.
     pub stored_bytes: u32,
 }
 
 impl RemoteSegment {
-    /// The size of the batches that the log uses. That of a part is an estimate.
+    /// The size of the batches that the log uses. It is an estimate if the log uses only a part of the segment.
     fn size_bytes(&self) -> u64 {
         let used = u128::from(self.offsets.end.0.abs_diff(self.offsets.start.0));
         let stored = u128::from(self.stored_end.0.abs_diff(self.id.base_offset.0));
@@ -85,11 +85,11 @@ impl RemoteSegment {
 /// A segment that the log no longer uses, and whose objects wait for their deletion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnlistedSegment {
-    /// Its name.
+    /// The name of the segment.
     pub id: SegmentId,
-    /// When a leader has unlisted or found it, in milliseconds since 1970.
+    /// When a leader has unlisted or found the segment, in milliseconds since 1970.
     pub since_ms: i64,
-    /// The size of its batches, or 0 if that is unknown.
+    /// The size of the segment's batches, or 0 if that is unknown.
     pub stored_bytes: u32,
 }
 
@@ -97,7 +97,7 @@ pub struct UnlistedSegment {
 #[derive(Clone, Debug)]
 pub(crate) struct LocalLog {
     pub(crate) start: Offset,
-    /// The base offset of its first segment.
+    /// The base offset of the first local segment.
     pub(crate) local_base: Offset,
     pub(crate) end: Offset,
     pub(crate) epochs: Epochs,
@@ -122,6 +122,7 @@ impl LocalLog {
     fn common_end(&self, epochs: &Epochs, end: Offset) -> Offset {
         let known_from = |epochs: &Epochs, end| epochs.first().map_or(end, |(_, start)| *start);
         let comparable_from = known_from(epochs, end).max(known_from(&self.epochs, self.end));
+
         let shared_end = |(at, (epoch, start)): (usize, &(LeaderEpoch, Offset))| {
             let own = self
                 .epochs
@@ -221,9 +222,9 @@ impl Retention {
 /// The object `manifest` of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Manifest {
-    /// The number of takeovers. A cluster of a lower generation must not write it.
+    /// The number of takeovers. A cluster of a lower generation must not write the manifest.
     pub generation: u32,
-    /// The epoch of the last leader that has written it. An earlier leader must not write it.
+    /// The epoch of the last leader that has written the manifest. An earlier leader must not write it.
     pub leader_epoch: LeaderEpoch,
     /// Counts the writes, so that no content returns, and with it an old version of the object.
     pub write_count: i64,
@@ -232,16 +233,16 @@ pub struct Manifest {
     /// For the latest leader epochs, the offset up to which a log with that epoch was deleted on purpose. Another
     /// replica may still begin before that: after a crash, after an unclean election, or after tiering was off.
     pub cleared: BTreeMap<LeaderEpoch, Offset>,
-    /// The leader epochs of these offsets, with their start offsets.
+    /// The leader epochs of `offsets`, with their start offsets.
     pub epochs: Epochs,
-    /// In ascending order.
+    /// The segments of the log, in ascending order.
     pub segments: Vec<RemoteSegment>,
     /// The segments that unclean elections have cut off, each with its leader epochs.
     pub set_aside: Vec<(RemoteSegment, Epochs)>,
-    /// Lets the grace period of these segments outlast their leader. Empty below `dohle.version` 3.
+    /// The unlisted segments, stored so that their grace period outlasts their leader. Empty below `dohle.version` 3.
     pub unlisted: Vec<UnlistedSegment>,
-    /// Whether it is the backup of a compacted log. Its segments then have records that the log no longer has, so they
-    /// can never take the place of local ones.
+    /// Whether the manifest is the backup of a compacted log. Its segments then have records that the log no longer
+    /// has, so they can never take the place of local ones.
     pub is_backup: bool,
 }
 
@@ -270,7 +271,7 @@ impl Manifest {
             .chain(self.set_aside.iter().map(|(segment, _)| segment))
     }
 
-    /// Whether it does not list a segment, and nobody can list that any more. A later leader may be uploading one.
+    /// Whether a segment is not listed, and can no longer become listed. A later leader may still be uploading one.
     pub(crate) fn is_garbage(&self, segment: SegmentId) -> bool {
         segment.leader_epoch <= self.leader_epoch
             && self.listed().all(|listed| listed.id != segment)
@@ -304,7 +305,11 @@ impl Manifest {
         let mut next = offsets.start;
 
         std::iter::from_fn(move || {
-            let from = Some(next).filter(|next| *next < offsets.end)?;
+            let from = next;
+            if from >= offsets.end {
+                return None;
+            }
+
             if let Some(segment) = rest.next_if(|segment| segment.offsets.start <= from) {
                 next = segment.offsets.end;
                 return Some(Ok(segment));
@@ -317,7 +322,7 @@ impl Manifest {
         })
     }
 
-    /// Its bounds and sizes.
+    /// The bounds and sizes of the remote log.
     #[must_use]
     pub fn summary(&self) -> RemoteSummary {
         RemoteSummary {
@@ -336,7 +341,7 @@ impl Manifest {
         size_of_val(&self.segments[..]) + size_of_val(&self.epochs[..]) + unused_bytes
     }
 
-    /// Whether it reaches `offset` with the records of a log that has `epoch` there.
+    /// Whether the manifest reaches `offset` with the records of a log that has `epoch` there.
     pub(crate) fn agrees_at(&self, offset: Offset, epoch: Option<LeaderEpoch>) -> bool {
         let own = self.epochs[..self.epochs.partition_point(|(_, start)| *start <= offset)].last();
         offset < self.offsets.end && own.zip(epoch).is_none_or(|((own, _), epoch)| *own == epoch)
@@ -355,21 +360,23 @@ impl Manifest {
             .min(self.inherited_end(log))
     }
 
-    /// A time that none of the remote records of this log exceeds. `None` unless it has them all.
+    /// A time that none of the remote records of this log exceeds. `None` unless the manifest has them all.
     pub(crate) fn newest_before(&self, log: &LocalLog) -> Option<i64> {
+        if self.common_end(log) < log.local_base {
+            return None;
+        }
+
         let remote = log.start.max(self.offsets.start)..log.local_base;
-        let newest_ms = self
-            .segments_in(remote)
-            .try_fold(-1, |newest, found| Some(found.ok()?.newest_ms.max(newest)));
-        newest_ms.filter(|_| self.common_end(log) >= log.local_base)
+        self.segments_in(remote)
+            .try_fold(-1, |newest, found| Some(found.ok()?.newest_ms.max(newest)))
     }
 
-    /// Whether it has later records of the same history than all of this log.
+    /// Whether the manifest shares the history of all of this log, and has later records.
     pub(crate) fn continues(&self, log: &LocalLog) -> bool {
         self.restorable_end() > log.end && self.common_end(log) == log.end
     }
 
-    /// The same for the backup of a compacted log with this end.
+    /// Like [`Self::continues`], for the backup of a compacted log with this end.
     pub(crate) fn is_longer_backup(&self, end: LogEnd) -> bool {
         end.offset < self.offsets.end && self.agrees_at(end.offset.plus(-1), end.epoch)
     }
@@ -386,7 +393,7 @@ impl Manifest {
             .map_or(local.end, |gap| gap.start)
     }
 
-    /// Makes it the manifest of a new leader with this log.
+    /// Turns this into the manifest of a new leader with this log.
     pub(crate) fn fit(&mut self, log: &LocalLog, leader_epoch: LeaderEpoch) {
         // An earlier leader may have deleted records without this one's knowledge, but not those of its successors.
         let start = log
@@ -411,7 +418,8 @@ impl Manifest {
         self.adopt_epochs(log);
     }
 
-    /// The unlisted ones of `stored` in which its writer or a later leader has uploaded [`Self::skipped`] records.
+    /// The unlisted segments of `stored` in which the last writer or a later leader has uploaded [`Self::skipped`]
+    /// records.
     pub(crate) fn later_uploads(
         &self,
         log: &LocalLog,
@@ -424,16 +432,16 @@ impl Manifest {
         stored
     }
 
-    /// The offsets between its end and the local records of a log that count as deleted on purpose.
+    /// The offsets between the end of the manifest and the local records of a log that count as deleted on purpose.
     pub(crate) fn skipped(&self, log: &LocalLog) -> Range<Offset> {
         self.offsets.end..self.cleared_end(log).unwrap_or(self.offsets.end)
     }
 
     /// Lets missing records from the start on count as a gap, which keeps their objects.
     pub(crate) fn forget_cleared(&mut self) {
-        self.cleared
-            .values_mut()
-            .for_each(|end| *end = self.offsets.start.min(*end));
+        for end in self.cleared.values_mut() {
+            *end = self.offsets.start.min(*end);
+        }
     }
 
     /// The offset up to which the records before the local ones of this log were deleted on purpose.
@@ -454,8 +462,8 @@ impl Manifest {
             .map(|end| end.min(log.local_base))
     }
 
-    /// Sets aside for good what it lists in the place of local records, because another cluster may have uploaded it.
-    /// Nor do that cluster's deletions count for them, since it may have had other records at these offsets.
+    /// Sets aside for good the segments in the place of local records, because another cluster may have uploaded them.
+    /// That cluster's deletions do not count for these offsets either, since it may have had other records there.
     pub(crate) fn distrust(&mut self, log: &LocalLog) {
         self.offsets.start = self.offsets.start.min(log.start.max(log.local_base));
         self.forget_cleared();
@@ -557,7 +565,7 @@ impl Manifest {
         // These records may never have been uploaded.
         note_cleared(&mut self.cleared, &[(self.leader_epoch, start)], start);
 
-        // They expire from the front, too, in case their leader returns.
+        // The segments that were set aside expire from the front, too, in case their leader returns.
         let mut front = self
             .cleared
             .values()
@@ -592,7 +600,7 @@ impl Manifest {
         self.epochs = epochs_in(&self.epochs, &self.offsets);
     }
 
-    /// Whether it is the backup of a compacted log's beginning, so that the later records of that log can follow.
+    /// Whether the manifest is the backup of a compacted log's beginning, so that the log's later records can follow.
     pub(crate) fn is_backup_of(&self, log: &LocalLog) -> bool {
         let own_end = LogEnd::of(self.offsets.end, &self.epochs);
         let is_deleted = self.offsets.end <= log.start;
@@ -604,7 +612,7 @@ impl Manifest {
             && (is_deleted || has_same_end)
     }
 
-    /// Makes it a new backup of a compacted log. The former one is set aside if that log lacks some of its records.
+    /// Lists a new backup of a compacted log. The former one is set aside if that log lacks some of its records.
     pub(crate) fn replace(
         &mut self,
         offsets: Range<Offset>,
@@ -634,7 +642,7 @@ impl Manifest {
         }
     }
 
-    /// Whether a compacted log can be filled from it. A backup whose records have expired still leads to its tails.
+    /// Whether a compacted log can be filled from the manifest. Even an expired backup still leads to its tails.
     pub(crate) fn has_backup(&self) -> bool {
         self.is_backup || !self.segments.is_empty()
     }

@@ -8,10 +8,10 @@ use bytes::Bytes;
 use dohle_seams::DiskFile;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Enough for 1 GB/s from a store that is 60 ms away.
+/// The most memory for transfers in one direction. It is enough for 1 GB/s from a store that is 60 ms away.
 const TRANSFERS_BYTES_MAX: usize = 64 << 20;
 
-/// A budget for the objects that are in memory. One that exceeds it is alone there.
+/// A budget for the objects that are in memory. An object that exceeds it gets the whole budget.
 #[derive(Debug)]
 pub(crate) struct TransferMemory {
     pub(crate) size_bytes: usize,
@@ -27,7 +27,7 @@ impl TransferMemory {
         }
     }
 
-    /// Waits for its turn. A small object counts with the buffers of its connection.
+    /// Waits until an object fits into the budget. A small object counts with the buffers of its connection.
     pub(crate) async fn take(&self, size_bytes: usize) -> OwnedSemaphorePermit {
         let permits =
             u32::try_from(size_bytes.max(1 << 20).min(self.size_bytes)).expect("the budget fits");

@@ -10,20 +10,20 @@ use dohle_model::Offset;
 use dohle_seams::Backoff;
 use tokio::time::sleep;
 
-use crate::cache::{DAMAGE_PAUSE, RETRY_PAUSE};
+use crate::cache::{DAMAGE_DELAY, RETRY_DELAY};
 use crate::downloads::{CachedManifest, ChunkKey};
 use crate::error::TieringError;
 use crate::manifest::{Manifest, RemoteSegment};
 use crate::services::TieredReplica;
 
-/// So many chunks are downloaded ahead of a reader that has gone from one to the next. That leaves a quarter of the
-/// memory for downloads to other readers.
+/// The number of chunks that are downloaded ahead of a reader that has gone from one to the next. That leaves a quarter
+/// of the memory for downloads to other readers.
 const AHEAD_MAX: usize = 12;
 /// A reader is quick if it is done with a chunk this soon after the download.
 const QUICK_READER_TIME: Duration = Duration::from_secs(2);
-/// So many groups may stand still in the remote records of a partition without causing downloads.
+/// The number of groups that may stand still in the remote records of a partition without causing downloads.
 const KNOWN_DATA_MAX: usize = 32;
-const SEARCH_PAUSE_MIN: Duration = Duration::from_millis(20);
+const SEARCH_DELAY_MIN: Duration = Duration::from_millis(20);
 
 #[derive(Debug)]
 pub(crate) struct RemoteReader(pub(crate) Arc<TieredReplica>);
@@ -35,10 +35,9 @@ fn parts(
 ) -> impl Iterator<Item = Result<(&RemoteSegment, Range<Offset>), TieringError>> {
     manifest.segments_in(offsets.clone()).map(move |found| {
         let segment = found.map_err(|gap| TieringError::Gap(gap.start, gap.end.plus(-1)))?;
-        Ok((
-            segment,
-            segment.offsets.start.max(offsets.start)..segment.offsets.end.min(offsets.end),
-        ))
+        let start = segment.offsets.start.max(offsets.start);
+        let end = segment.offsets.end.min(offsets.end);
+        Ok((segment, start..end))
     })
 }
 
@@ -60,7 +59,7 @@ impl RemoteReader {
 
         let cached = replica.manifest()?;
         // An operator may have mended the manifest.
-        let has_old_gap = cached.arrived.elapsed() >= DAMAGE_PAUSE
+        let has_old_gap = cached.arrived.elapsed() >= DAMAGE_DELAY
             && cached
                 .manifest
                 .segments_in(offset..offset.plus(1))
@@ -73,14 +72,9 @@ impl RemoteReader {
             return Ok(cached);
         }
 
-        if cached.arrived.elapsed() >= RETRY_PAUSE {
-            replica
-                .services
-                .downloads
-                .manifests
-                .lock()
-                .remove(replica.key);
-
+        if cached.arrived.elapsed() >= RETRY_DELAY {
+            let manifests = &replica.services.downloads.manifests;
+            manifests.lock().remove(replica.key);
             replica.manifest()?;
         }
 
@@ -91,17 +85,12 @@ impl RemoteReader {
     fn listed_chunk(&self, offset: Offset) -> Result<Option<Arc<Chunk>>, RemoteError> {
         let cached = self.0.manifest()?;
         let Some(Ok(segment)) = cached.manifest.segments_in(offset..offset.plus(1)).next() else {
-            if cached.arrived.elapsed() < RETRY_PAUSE {
+            if cached.arrived.elapsed() < RETRY_DELAY {
                 return Ok(None);
             }
 
-            self.0
-                .services
-                .downloads
-                .manifests
-                .lock()
-                .remove(self.0.key);
-
+            let manifests = &self.0.services.downloads.manifests;
+            manifests.lock().remove(self.0.key);
             return self.0.manifest().and(Err(RemoteError::Downloading));
         };
 
@@ -115,15 +104,8 @@ impl RemoteReader {
 
     /// The chunk that ends at `offset`.
     fn key_before(&self, manifest: &Manifest, offset: Offset) -> Option<ChunkKey> {
-        Some((
-            self.0.key,
-            manifest
-                .segments_in(offset.plus(-1)..offset)
-                .next()?
-                .ok()?
-                .id,
-            offset,
-        ))
+        let segment = manifest.segments_in(offset.plus(-1)..offset).next()?.ok()?;
+        Some((self.0.key, segment.id, offset))
     }
 
     /// Notes that a reader has passed a chunk, and returns whether it was quick. A slow reader would not reach further
@@ -161,11 +143,8 @@ impl RemoteReader {
             for entry in index.chunks_in(offsets).take(count) {
                 count -= 1;
 
-                if downloads
-                    .chunks
-                    .lock()
-                    .contains((self.0.key, segment.id, entry.offsets.end))
-                {
+                let key = (self.0.key, segment.id, entry.offsets.end);
+                if downloads.chunks.lock().contains(key) {
                     continue;
                 }
 
@@ -180,7 +159,7 @@ impl RemoteReader {
                     return;
                 }
 
-                // Whoever needs it learns of an error.
+                // The reader that needs the chunk learns of an error.
                 drop(self.0.chunk(segment.id, entry));
             }
         }
@@ -205,9 +184,11 @@ impl RemoteLog for RemoteReader {
         let end = entry.offsets.end.min(offsets.end);
 
         // A reader within a chunk has not just arrived there, and may not be the one that has read the chunk before.
-        let before = self
-            .key_before(manifest, offset)
-            .filter(|_| offset == entry.offsets.start);
+        let before = if offset == entry.offsets.start {
+            self.key_before(manifest, offset)
+        } else {
+            None
+        };
         let reads_on = before.is_some_and(|before| self.pass(before));
         let cached = self.0.chunk(segment.id, entry);
 
@@ -253,11 +234,14 @@ impl RemoteLog for RemoteReader {
         for part in parts(manifest, range.start..local_base) {
             let (segment, offsets) = part?;
             let index = self.0.index(segment)?;
-            let later = &index.aborted[index
+            let first = index
                 .aborted
-                .partition_point(|it| it.last_offset < offsets.start)..];
+                .partition_point(|it| it.last_offset < offsets.start);
+            let later = &index.aborted[first..];
             for aborted in later.iter().take_while(|it| it.last_offset < offsets.end) {
-                found.extend(Some(*aborted).filter(|it| it.first_offset < range.end));
+                if aborted.first_offset < range.end {
+                    found.push(*aborted);
+                }
                 if aborted.last_stable_offset >= range.end {
                     return Ok(true);
                 }
@@ -280,13 +264,13 @@ impl RemoteLog for RemoteReader {
         let manifest = &self.manifest(offset, local_base)?.manifest;
         // A gap costs only its own records.
         for (segment, offsets) in parts(manifest, offset..local_base).flatten() {
-            if segment.newest_ms >= timestamp
-                && let Some(chunk) = self
-                    .0
-                    .index(segment)?
-                    .chunks_in(offsets.clone())
-                    .find(|it| it.max_timestamp >= timestamp)
-            {
+            if segment.newest_ms < timestamp {
+                continue;
+            }
+
+            let index = self.0.index(segment)?;
+            let mut chunks = index.chunks_in(offsets.clone());
+            if let Some(chunk) = chunks.find(|it| it.max_timestamp >= timestamp) {
                 return Ok(Some(chunk.offsets.start.max(offsets.start)));
             }
         }
@@ -336,7 +320,7 @@ pub(crate) struct KnownData(VecDeque<DataSearch>);
 struct DataSearch {
     offset: Offset,
     local_base: Offset,
-    /// `None` while it is under way.
+    /// The result of the search, or `None` while it is under way.
     found: Option<NextData>,
 }
 
@@ -368,10 +352,8 @@ impl KnownData {
 
 impl RemoteReader {
     fn search_data(&self, offset: Offset, local_base: Offset) -> Result<NextData, RemoteError> {
-        for part in parts(
-            &self.manifest(offset, local_base)?.manifest,
-            offset..local_base,
-        ) {
+        let manifest = &self.manifest(offset, local_base)?.manifest;
+        for part in parts(manifest, offset..local_base) {
             let (segment, offsets) = part?;
             for chunk in self.0.index(segment)?.chunks_in(offsets.clone()) {
                 let first = chunk.offsets.start.max(offsets.start);
@@ -386,7 +368,7 @@ impl RemoteReader {
 
     /// Completes a search while its downloads are still in the cache.
     async fn await_data(self, offset: Offset, local_base: Offset) {
-        let mut backoff = Backoff::new(SEARCH_PAUSE_MIN, RETRY_PAUSE);
+        let mut backoff = Backoff::new(SEARCH_DELAY_MIN, RETRY_DELAY);
         let found = loop {
             sleep(backoff.next_pause()).await;
             match self.search_data(offset, local_base) {
@@ -396,7 +378,6 @@ impl RemoteReader {
         };
 
         let known = &mut self.0.progress.lock().next_data;
-
         match found {
             Ok(found) => known.set(offset, local_base, Some(found)),
             Err(_) => known.forget(offset),

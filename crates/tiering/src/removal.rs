@@ -23,15 +23,15 @@ const DELETIONS_MAX: usize = 4;
 /// Why a leader changes the manifest of its partition.
 #[derive(Debug)]
 pub(crate) enum ManifestChange {
-    /// It begins to lead in this epoch. Segments that its log does not share are set aside, and stay listed.
+    /// The leader begins to lead in this epoch. Segments that its log does not share are set aside, and stay listed.
     Claim(LeaderEpoch),
-    /// The same, for a tiered topic that was compacted. Its backup has deleted keys, so it cannot become its history.
+    /// A claim for a tiered topic that was compacted. Its backup has deleted keys, so it cannot become its history.
     ClaimAfterBackup(LeaderEpoch),
-    /// It begins to lead a compacted partition in this epoch. The backup stays as it is, until another one is complete.
+    /// The leader of a compacted partition begins in this epoch. The backup stays until another one is complete.
     BackupClaim(LeaderEpoch),
-    /// It has uploaded a compacted log anew, with these offsets.
+    /// The leader has uploaded a compacted log again, with these offsets.
     NewBackup(Range<Offset>, Vec<RemoteSegment>),
-    /// It has uploaded the next segment.
+    /// The leader has uploaded the next segment.
     Upload(RemoteSegment),
     /// Segments are beyond the total retention, or before the log start offset.
     Retention(Retention),
@@ -42,7 +42,7 @@ pub(crate) enum ManifestChange {
 }
 
 impl ManifestChange {
-    /// The word for it in the node's log and in the manual.
+    /// The word for this change in the node's log and in the manual.
     fn reason(&self) -> &'static str {
         match self {
             Self::Claim(_) | Self::BackupClaim(_) => "new-leader",
@@ -54,7 +54,7 @@ impl ManifestChange {
         }
     }
 
-    /// Whether it may unlist `segment`, given the manifest after the change.
+    /// Whether this change may unlist `segment`, given the manifest after the change.
     fn may_unlist(&self, segment: &RemoteSegment, changed: &Manifest) -> bool {
         let is_before_start = segment.offsets.end <= changed.offsets.start;
 
@@ -73,28 +73,19 @@ impl ManifestChange {
 #[derive(Debug)]
 pub(crate) struct UnlistedSegments {
     reason: &'static str,
-    /// One may appear twice, if an unclean election has divided it.
+    /// The unlisted segments. One may appear twice, if an unclean election has divided it.
     pub(crate) segments: Vec<RemoteSegment>,
 }
 
 impl UnlistedSegments {
-    /// Logs them. To be called once the manifest is written.
+    /// Logs the removal. To be called once the manifest is written.
     pub(crate) fn log(&self, topic_partition: &TopicPartition) {
-        let Some(start) = self
-            .segments
-            .iter()
-            .map(|segment| segment.offsets.start)
-            .min()
-        else {
+        let starts = self.segments.iter().map(|segment| segment.offsets.start);
+        let Some(start) = starts.min() else {
             return;
         };
-
-        let end = self
-            .segments
-            .iter()
-            .map(|segment| segment.offsets.end)
-            .max()
-            .unwrap_or(start);
+        let ends = self.segments.iter().map(|segment| segment.offsets.end);
+        let end = ends.max().unwrap_or(start);
 
         tracing::info!(
             %topic_partition,
@@ -110,7 +101,7 @@ impl UnlistedSegments {
 /// Applies `change` to the manifest of a leader with this `log`.
 ///
 /// # Errors
-/// If its reason does not permit the result. The manifest must not be written then.
+/// If the reason of the change does not permit the result. The manifest must not be written then.
 pub(crate) fn change_manifest(
     manifest: &mut Manifest,
     change: ManifestChange,
@@ -149,10 +140,10 @@ pub(crate) fn change_manifest(
     let still_listed: HashSet<SegmentId> = manifest.listed().map(|segment| segment.id).collect();
     segments.retain(|segment| !still_listed.contains(&segment.id));
 
-    if let Some(segment) = segments
+    let forbidden = segments
         .iter()
-        .find(|segment| !change.may_unlist(segment, manifest))
-    {
+        .find(|segment| !change.may_unlist(segment, manifest));
+    if let Some(segment) = forbidden {
         return Err(TieringError::Forbidden(format!(
             "a change for {reason} would unlist {}",
             segment.id

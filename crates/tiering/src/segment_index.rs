@@ -11,24 +11,24 @@ use crate::encoding::{Decoder, Encoder, seal, unseal};
 /// An object with whole batches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChunkEntry {
-    /// The offsets that it covers. The first one is its name.
+    /// The offsets that the chunk covers. The first one is its name.
     pub offsets: Range<Offset>,
-    /// The offset from which on it has only markers and aborted records.
+    /// The offset from which on the chunk has only markers and aborted records.
     pub data_end: Offset,
     /// The largest timestamp, or -1.
     pub max_timestamp: i64,
     /// The size of the object.
     pub size_bytes: u32,
-    /// The CRC-32C of the object. Those of the batches leave out offsets and lengths.
+    /// The CRC-32C of the object. The checksums of the batches leave out offsets and lengths.
     pub checksum: u32,
 }
 
 /// The object `index` of a remote segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentIndex {
-    /// In ascending order, each beginning where the one before it ends.
+    /// The chunks in ascending order, each beginning where the one before it ends.
     pub chunks: Vec<ChunkEntry>,
-    /// The aborted transactions whose markers are in the segment, in the order of these.
+    /// The aborted transactions whose markers are in the segment, in the order of their markers.
     pub aborted: Vec<AbortedTransaction>,
     /// The start of the oldest transaction that is open after the segment, or else the segment's end.
     pub last_stable_offset: Offset,
@@ -38,7 +38,7 @@ impl SegmentIndex {
     /// The first bytes of the object.
     pub const KIND: [u8; 4] = *b"DSI0";
 
-    /// The offsets that its chunks cover.
+    /// The offsets that the chunks cover.
     pub(crate) fn offsets(&self) -> Option<Range<Offset>> {
         Some(self.chunks.first()?.offsets.start..self.chunks.last()?.offsets.end)
     }
@@ -57,7 +57,7 @@ impl SegmentIndex {
         size_of_val(&self.chunks[..]) + size_of_val(&self.aborted[..])
     }
 
-    /// The object.
+    /// Encodes the index as an object.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = Encoder::default();
@@ -94,9 +94,12 @@ impl SegmentIndex {
         let mut from = Decoder(unseal(Self::KIND, bytes)?);
         let last_stable_offset = Offset(from.number()?);
         let mut end = Offset(from.number()?);
+
         let chunks = from.list(|from| {
-            let offsets =
-                Some(end..Offset(from.number()?)).filter(|offsets| !offsets.is_empty())?;
+            let offsets = end..Offset(from.number()?);
+            if offsets.is_empty() {
+                return None;
+            }
             end = offsets.end;
 
             Some(ChunkEntry {

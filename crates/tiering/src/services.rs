@@ -28,11 +28,11 @@ use crate::tails::gathering::TailRequests;
 use crate::task::Progress;
 use crate::token::TokenController;
 
-/// So many segments are uploaded at a time, as by Kafka's default. It also limits the deletions and the listings.
+/// The number of segments that are uploaded at a time, as by Kafka's default. It also limits deletions and listings.
 const OPERATIONS_MAX: usize = 10;
 /// The memory that changing a manifest of 30,000 segments takes.
 const MANIFEST_BYTES: usize = 4 << 20;
-/// An outage fails every partition again and again.
+/// The shortest time between two warnings. An outage fails every partition again and again.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// One of Kafka's quotas for remote storage.
@@ -63,7 +63,7 @@ pub(crate) struct Services {
     pub(crate) environment: Environment,
     pub(crate) replicas: Weak<ReplicaManager>,
     effective: Arc<ArcSwap<ServerConfig>>,
-    /// Set as soon as the metadata names the cluster's folder.
+    /// The cluster's folder, which is set as soon as the metadata names it.
     pub(crate) store: OnceLock<Arc<Store>>,
     /// Whether the bucket has passed its check once, so that conditional writes can be relied on.
     pub(crate) is_checked: AtomicBool,
@@ -79,14 +79,14 @@ pub(crate) struct Services {
     pub(crate) upload_quota: Quota,
     pub(crate) uploads: Semaphore,
     pub(crate) deletions: Semaphore,
-    /// Held while a task has a manifest of its own in memory.
+    /// A task holds one of these permits while it has a manifest of its own in memory.
     pub(crate) manifests: Semaphore,
     pub(crate) tails: Mutex<TailObjects>,
     pub(crate) tail_requests: TailRequests,
     selection: Mutex<BackupSelection>,
     pub(crate) totals: RemoteCounts,
     warned: Mutex<Option<Instant>>,
-    /// `None` once the broker stops.
+    /// The running tasks, or `None` once the broker stops.
     pub(crate) tasks: Mutex<Option<JoinSet<()>>>,
 }
 
@@ -209,7 +209,7 @@ pub(crate) enum Duty {
     Tiering,
     /// The topic is compacted, and has a backup.
     Backup,
-    /// It may have had one, which has to go.
+    /// The topic may have had a backup, which has to go.
     FormerBackup,
     None,
 }
@@ -226,7 +226,7 @@ pub(crate) fn is_or_was_tiered(partition: &Partition) -> bool {
 #[derive(Debug)]
 pub(crate) struct TieredReplica {
     pub(crate) services: Arc<Services>,
-    /// Weak, because the partition's log refers to this.
+    /// The partition. The reference is weak, because the partition's log refers to this replica.
     pub(crate) partition: Weak<Partition>,
     pub(crate) key: PartitionKey,
     pub(crate) topic_counts: Arc<RemoteCounts>,
@@ -239,12 +239,8 @@ pub(crate) struct TieredReplica {
 
 impl TieredReplica {
     pub(crate) fn remote(&self) -> Result<RemotePartition, TieringError> {
-        Ok(self
-            .services
-            .store
-            .get()
-            .ok_or(TieringError::NotReady)?
-            .partition(self.key.0, self.key.1))
+        let store = self.services.store.get().ok_or(TieringError::NotReady)?;
+        Ok(store.partition(self.key.0, self.key.1))
     }
 
     pub(crate) fn duty(&self, partition: &Partition) -> Duty {
@@ -282,13 +278,12 @@ impl TieredReplica {
 
     /// Logs a failure, unless the broker has just logged one.
     pub(crate) fn warn(&self, error: &TieringError, message: &str) {
-        let (Some(partition), mut warned) = (self.partition.upgrade(), self.services.warned.lock())
-        else {
+        let Some(partition) = self.partition.upgrade() else {
             return;
         };
-
         let topic_partition = partition.topic_partition();
 
+        let mut warned = self.services.warned.lock();
         if *error == TieringError::NotReady
             || warned.is_some_and(|at| at.elapsed() < WARNING_INTERVAL)
         {

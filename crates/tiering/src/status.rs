@@ -14,17 +14,17 @@ use crate::manifest::RemoteSegment;
 /// The bucket, as one broker finds it.
 #[derive(Clone, Debug)]
 pub struct BucketStatus {
-    /// Its location, without secrets.
+    /// The location of the bucket, without secrets.
     pub location: String,
     /// Whether the cluster is the rehearsal of a restore.
     pub is_read_only: bool,
-    /// Why the broker cannot use it, as of the last look. That is at most a round of the uploads ago.
+    /// Why the broker cannot use the bucket, as of the last look. That is at most a round of the uploads ago.
     pub problem: Option<String>,
     /// Why another broker seems to use another bucket.
     pub mismatch: Option<String>,
     /// Why the uploads of tails keep failing.
     pub tail_upload_problem: Option<String>,
-    /// Why their deletions keep failing.
+    /// Why the deletions of tails keep failing.
     pub tail_deletion_problem: Option<String>,
     /// The size of the downloaded records that the broker keeps.
     pub cached_bytes: u64,
@@ -37,15 +37,15 @@ pub struct RemoteSummary {
     pub offsets: Range<Offset>,
     /// The number of remote segments.
     pub segment_count: usize,
-    /// The size of their batches.
+    /// The size of the batches in all remote segments.
     pub size_bytes: u64,
-    /// The oldest of them.
+    /// The oldest remote segment.
     pub first: Option<RemoteSegment>,
     /// The first offsets that no segment has, although they are no longer local.
     pub gap: Option<Range<Offset>>,
     /// Whether an empty log can continue at the end of the offsets.
     pub is_restorable: bool,
-    /// Whether they are those of a compacted log's backup.
+    /// Whether the segments are the backup of a compacted log.
     pub is_backup: bool,
 }
 
@@ -54,25 +54,25 @@ pub struct RemoteSummary {
 pub struct PartitionStatus {
     /// The replica.
     pub partition: Arc<Partition>,
-    /// Whether it leads, or waits for the bucket to do so.
+    /// Whether the replica leads, or waits for the bucket to do so.
     pub is_leader: bool,
     /// Whether the topic's settings and the cluster's rights ask for uploads.
     pub wants_uploads: bool,
-    /// Whether its topic is compacted, and has a backup.
+    /// Whether the topic is compacted, and has a backup.
     pub is_backed_up: bool,
-    /// Whether `remote.log.copy.max.age.ms` applies to it.
+    /// Whether `remote.log.copy.max.age.ms` applies to the partition.
     pub has_age_limit: bool,
     /// What the bucket has. `None` until this leader has read the manifest.
     pub remote: Option<RemoteSummary>,
     /// The records that are not uploaded yet. `None` while that is unknown.
     pub pending: Option<LocalTail>,
-    /// How long the oldest of them has waited at most, or zero if there is none. `None` while that is unknown.
+    /// How long the oldest pending record has waited at most, or zero if there is none. `None` while that is unknown.
     pub pending_age: Option<Duration>,
     /// The number of segments that wait for their deletion from the bucket.
     pub delete_lag_segments: usize,
-    /// Their size, as far as it is known.
+    /// The size of the segments that wait for their deletion, as far as it is known.
     pub delete_lag_bytes: u64,
-    /// Why its uploads or deletions fail, or which object a reader has found missing or damaged.
+    /// Why uploads or deletions fail, or which object a reader has found missing or damaged.
     pub problem: Option<String>,
 }
 
@@ -83,21 +83,21 @@ pub enum RemoteCount {
     CopyBytes,
     /// The attempts to upload a segment.
     CopyRequests,
-    /// Those that have failed.
+    /// The uploads that have failed.
     CopyErrors,
     /// The bytes of downloaded batches.
     FetchBytes,
     /// The attempts to download an object for a reader.
     FetchRequests,
-    /// Those that have failed.
+    /// The downloads that have failed.
     FetchErrors,
     /// The attempts to delete a segment.
     DeleteRequests,
-    /// Those that have failed.
+    /// The deletions that have failed.
     DeleteErrors,
     /// The attempts to build the state after which an empty log continues, for a follower or for this leader.
     BuildStateRequests,
-    /// Those that have failed.
+    /// The failed attempts to build that state.
     BuildStateErrors,
 }
 
@@ -106,7 +106,7 @@ pub enum RemoteCount {
 pub struct RemoteCounts([AtomicU64; RemoteCount::BuildStateErrors as usize + 1]);
 
 impl RemoteCounts {
-    /// One count.
+    /// Returns one of the counts.
     #[must_use]
     pub fn get(&self, count: RemoteCount) -> u64 {
         self.0[count as usize].load(Ordering::Relaxed)

@@ -21,23 +21,23 @@ use crate::token::KnownTokens;
 
 /// A cluster begins no write unless it has seen within this time that it is still the owner.
 pub const OWNER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// Has the generation of the cluster that has taken over, as text. It is missing until one does.
+/// The object with the generation of the cluster that has taken over, as text. It is missing until one does.
 const OWNER: &str = "owner";
-/// An empty log passes over so many of the last segments at most, if their snapshots are missing.
+/// The most segments at the end that an empty log skips because their snapshots are missing.
 const SKIPPED_SEGMENTS_MAX: usize = 16;
-/// One failure among hundreds of objects should not waste all of them.
-const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(1)];
+/// The delays between attempts. One failure among hundreds of objects should not waste all of them.
+const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(1)];
 
 /// Repeats an operation a few times while its error is transient.
 pub(crate) async fn retrying<T, F: Future<Output = Result<T, TieringError>>>(
     attempt: impl Fn() -> F,
 ) -> Result<T, TieringError> {
-    for pause in RETRY_PAUSES {
+    for delay in RETRY_DELAYS {
         match attempt().await {
             Err(TieringError::Bucket(error)) if error.is_transient() => {}
             result => return result,
         }
-        sleep(pause).await;
+        sleep(delay).await;
     }
 
     attempt().await
@@ -50,17 +50,17 @@ pub struct Store {
     claim: BucketClaim,
     /// When the owner was last asked for, and its generation.
     owner: Mutex<Option<(Instant, u32)>>,
-    /// `None` in a command, and in a cluster that only reads.
+    /// The cluster's tokens. `None` in a command, and in a cluster that only reads.
     pub(crate) tokens: Option<KnownTokens>,
     /// When the token was last asked for, and why it forbids writes.
     token_check: Mutex<Option<(Instant, Option<TieringError>)>>,
 }
 
 impl Store {
-    /// The folder that has one for each topic, named by its id.
+    /// The folder that has a subfolder for each topic, named by the topic's id.
     pub const TOPICS: &str = "topics";
 
-    /// Reads nothing yet.
+    /// Creates the store of a command. It reads nothing yet.
     #[must_use]
     pub fn new(bucket: Arc<dyn Bucket>, claim: BucketClaim) -> Arc<Self> {
         Arc::new(Self {
@@ -137,7 +137,12 @@ impl Store {
             return Err(TieringError::TakenOver);
         }
 
-        match self.recent_token_check().filter(|_| is_known()) {
+        let check = if is_known() {
+            self.recent_token_check()
+        } else {
+            None
+        };
+        match check {
             Some(None) => Ok(&*self.bucket),
             Some(Some(objection)) => Err(objection),
             None => {
@@ -189,16 +194,10 @@ impl Store {
             str::from_utf8(&it.bytes).ok()?.trim().parse().ok()
         });
         let generation = generation.ok_or(TieringError::Damaged(key))?;
+
         let (is_own, expected) = if self.claim.is_read_only {
-            (
-                !self
-                    .bucket
-                    .list(&self.key("backups"))
-                    .await?
-                    .objects
-                    .is_empty(),
-                "backups/metadata".to_owned(),
-            )
+            let backups = self.bucket.list(&self.key("backups")).await?;
+            (!backups.objects.is_empty(), "backups/metadata".to_owned())
         } else {
             (
                 generation >= self.claim.generation,
@@ -213,6 +212,7 @@ impl Store {
             return Err(BucketError::Unsuitable(format!("{bucket} lacks {key}: {remedy}")).into());
         }
 
+        // A slow answer must not replace a later generation that another request has found.
         let mut owner = self.owner.lock();
         *owner = (*owner)
             .filter(|(_, known)| *known > generation)
@@ -236,7 +236,7 @@ impl Store {
     /// The topics that have a folder.
     ///
     /// # Errors
-    /// The bucket's.
+    /// If the bucket fails.
     pub async fn stored_topics(&self) -> Result<BTreeSet<TopicId>, TieringError> {
         let folders = self.bucket().list(&self.key(Self::TOPICS)).await?.folders;
         Ok(folders
@@ -276,12 +276,12 @@ impl SegmentObjects {
         }
     }
 
-    /// Whether they are all objects of `segment`.
+    /// Whether these are all objects of `segment`.
     pub(crate) fn are_complete(&self, segment: &RemoteSegment) -> bool {
         self.has_index && self.has_snapshot && self.chunk_bytes >= u64::from(segment.stored_bytes)
     }
 
-    /// The same by their number alone.
+    /// Like [`Self::are_complete`], but judges by the number of objects alone.
     pub(crate) fn are_as_many_as_in(&self, index: &SegmentIndex) -> bool {
         self.has_index && self.has_snapshot && self.chunk_count >= index.chunks.len()
     }
@@ -326,35 +326,30 @@ impl RemotePartition {
 
     /// Reads an object that has to exist.
     pub(crate) async fn get(&self, key: &str) -> Result<Bytes, TieringError> {
-        Ok(self
-            .store
-            .bucket
-            .get(key)
-            .await?
-            .ok_or_else(|| TieringError::Missing(key.to_owned()))?
-            .bytes)
+        match self.store.bucket.get(key).await? {
+            Some(object) => Ok(object.bytes),
+            None => Err(TieringError::Missing(key.to_owned())),
+        }
     }
 
     /// Reads the manifest. `None` if no leader has written one.
     ///
     /// # Errors
-    /// The bucket's, or that it is damaged.
+    /// If the bucket fails, or the manifest is damaged.
     pub async fn manifest(&self) -> Result<Option<(Manifest, Version)>, TieringError> {
         let key = self.manifest_key();
         let Some(object) = self.store.bucket.get(&key).await? else {
             return Ok(None);
         };
 
-        Ok(Some((
-            Manifest::decode(&object.bytes).ok_or(TieringError::Damaged(key))?,
-            object.version,
-        )))
+        let manifest = Manifest::decode(&object.bytes).ok_or(TieringError::Damaged(key))?;
+        Ok(Some((manifest, object.version)))
     }
 
     /// Replaces the manifest with the version `former`, in the name of this generation.
     ///
     /// # Errors
-    /// The bucket's, after which the write may still be applied, or that this cluster is not the owner.
+    /// If this cluster is not the owner, or the bucket fails. In the second case, the write may still be applied.
     pub async fn write_manifest(
         &self,
         manifest: &mut Manifest,
@@ -365,7 +360,7 @@ impl RemotePartition {
         }
 
         if !manifest.is_ordered() {
-            // Nobody could read it again.
+            // Decoding would refuse such a manifest.
             return Err(TieringError::Forbidden(
                 "the segments of the new manifest are out of order".to_owned(),
             ));
@@ -373,18 +368,16 @@ impl RemotePartition {
 
         manifest.generation = self.store.claim.generation;
         manifest.write_count = manifest.write_count.wrapping_add(1);
-        Ok(self
-            .store
-            .writable()
-            .await?
-            .put_if(&self.manifest_key(), manifest.encode(), former)
-            .await?)
+
+        let bucket = self.store.writable().await?;
+        let key = self.manifest_key();
+        Ok(bucket.put_if(&key, manifest.encode(), former).await?)
     }
 
     /// Reads the index of a segment.
     ///
     /// # Errors
-    /// The bucket's, or that it is missing or damaged.
+    /// If the bucket fails, or the index is missing or damaged.
     pub async fn index(&self, segment: &RemoteSegment) -> Result<SegmentIndex, TieringError> {
         let key = self.index_key(segment.id);
         let stored = segment.id.base_offset..segment.stored_end;
@@ -398,7 +391,7 @@ impl RemotePartition {
     /// damaged, the log continues after an earlier segment, and the second value says why.
     ///
     /// # Errors
-    /// The bucket's, or that the snapshots of all recent segments are missing or damaged.
+    /// If the bucket fails, or the snapshots of all recent segments are missing or damaged.
     pub async fn restorable_state(
         &self,
         manifest: &Manifest,
@@ -422,11 +415,8 @@ impl RemotePartition {
         };
 
         let mut damage = None;
-        for (skipped_count, segment) in manifest
-            .restorable()
-            .filter(|it| it.stored_end <= end)
-            .enumerate()
-        {
+        let candidates = manifest.restorable().filter(|it| it.stored_end <= end);
+        for (skipped_count, segment) in candidates.enumerate() {
             if let Some(damage) = damage.take_if(|_| skipped_count > SKIPPED_SEGMENTS_MAX) {
                 return Err(damage);
             }
@@ -442,7 +432,6 @@ impl RemotePartition {
                 producer_snapshot: object.bytes,
                 ..state.clone()
             };
-
             if !found.producer_snapshot.is_empty() && found.is_valid() {
                 state = found;
                 break;
@@ -494,14 +483,10 @@ impl RemotePartition {
     /// Lists the segments that have a folder, whether or not the manifest has them.
     ///
     /// # Errors
-    /// The bucket's.
+    /// If the bucket fails.
     pub async fn stored_segments(&self) -> Result<Vec<SegmentId>, TieringError> {
-        Ok(self
-            .store
-            .bucket
-            .list(&self.folder)
-            .await?
-            .folders
+        let folders = self.store.bucket.list(&self.folder).await?.folders;
+        Ok(folders
             .iter()
             .filter_map(|it| SegmentId::parse(it))
             .collect())

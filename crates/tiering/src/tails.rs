@@ -1,4 +1,4 @@
-//! The *tails* of quiet partitions: their committed records behind the end of the manifest.
+//! The *tails* of quiet partitions: their committed records after the end of the manifest.
 //!
 //! A broker uploads those of all its partitions in one object, so that the number of requests does not follow that of
 //! the partitions (`uploading`). No manifest lists such an object, and no replica deletes anything because of it. Only
@@ -23,11 +23,11 @@ use dohle_replication::PartitionKey;
 use crate::error::TieringError;
 use crate::store::{Store, retrying};
 
-/// A partition uploads a segment of its own once so many bytes are not in one.
+/// A partition uploads a segment of its own once this many of its bytes are in no remote segment.
 pub(crate) const TAIL_BYTES_MAX: u64 = 1 << 20;
 /// An object ends once it has this size.
 const OBJECT_BYTES: usize = 4 << 20;
-/// The folder that has one for the objects of each broker.
+/// The folder that has a subfolder for the objects of each broker.
 const FOLDER: &str = "tails";
 
 /// The time after which the records of a tail get a segment of their own, which is a day by default.
@@ -38,15 +38,15 @@ pub(crate) fn tail_lifetime(copy_max_age: Duration) -> Duration {
 /// Consecutive records of one partition, without a gap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tail {
-    /// The id of its topic, and its index.
+    /// The id of the topic, and the index of the partition.
     pub partition: PartitionKey,
-    /// The epoch of the leader that has uploaded it.
+    /// The epoch of the leader that has uploaded the tail.
     pub leader_epoch: LeaderEpoch,
-    /// Never empty.
+    /// The offsets of the records. The range is never empty.
     pub offsets: Range<Offset>,
-    /// The leader epochs of these offsets and of the one before them, with their start offsets.
+    /// The leader epochs of `offsets` and of the offset before them, with their start offsets.
     pub epochs: Vec<(LeaderEpoch, Offset)>,
-    /// The start of the oldest transaction that is open at its end, or else that end.
+    /// The start of the oldest transaction that is open at the end of the tail, or else that end.
     pub last_stable_offset: Offset,
     /// The largest timestamp in milliseconds since 1970, or -1.
     pub newest_ms: i64,
@@ -60,7 +60,7 @@ pub struct Tail {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LogEnd {
     pub(crate) offset: Offset,
-    /// The leader epoch of its last record. `None` if it has no record.
+    /// The leader epoch of the log's last record. `None` if it has no record.
     pub(crate) epoch: Option<LeaderEpoch>,
 }
 
@@ -78,7 +78,7 @@ impl LogEnd {
 }
 
 impl Tail {
-    /// Two logs with the same epoch at one offset are equal up to there (KIP-101).
+    /// Whether the tail continues a log. Two logs with the same epoch at one offset are equal up to there (KIP-101).
     fn continues(&self, end: LogEnd) -> bool {
         self.offsets.contains(&end.offset)
             && (end.epoch.is_none() || LogEnd::of(end.offset, &self.epochs) == end)
@@ -138,7 +138,7 @@ impl Store {
     /// The keys of all objects with tails.
     ///
     /// # Errors
-    /// The bucket's.
+    /// If the bucket fails.
     pub async fn tail_keys(&self) -> Result<Vec<String>, TieringError> {
         let mut keys = Vec::new();
         for folder in self.tail_folders().await? {
@@ -150,7 +150,7 @@ impl Store {
     /// Reads the tails in an object. One that has been deleted has none.
     ///
     /// # Errors
-    /// The bucket's, or that the object is damaged.
+    /// If the bucket fails, or the object is damaged.
     pub async fn tails(&self, key: &str) -> Result<Vec<Tail>, TieringError> {
         let object = retrying(|| async { Ok(self.bucket().get(key).await?) }).await?;
         let Some(object) = object else {

@@ -31,8 +31,8 @@ use crate::manifest::LocalLog;
 use crate::services::{Duty, TieredReplica};
 use crate::status::RemoteCount;
 
-/// The longest pause of a replica that may be waiting for the bucket before it leads.
-const RESTORING_PAUSE_MAX: Duration = Duration::from_secs(2);
+/// The longest delay between the rounds of a replica that may be waiting for the bucket before it leads.
+const RESTORING_DELAY_MAX: Duration = Duration::from_secs(2);
 
 /// Whether a topic's settings ask for uploads.
 pub(crate) fn wants_uploads(config: &TopicConfig) -> bool {
@@ -59,12 +59,10 @@ impl ReplicaTask {
         let mut restoring = None;
         let mut failures = 0;
         while !self.partition.is_closed() {
-            let before = self.circumstances();
-
+            let before = self.wake_conditions();
             // Boxed, so that a task that waits is small.
             let result = Box::pin(self.round(&mut leadership, &mut restoring)).await;
-
-            if self.circumstances() != before {
+            if self.wake_conditions() != before {
                 continue;
             }
 
@@ -88,19 +86,19 @@ impl ReplicaTask {
                 .err()
                 .filter(|error| *error != TieringError::NotReady);
 
-            let until = Instant::now() + self.pause(failures);
+            let until = Instant::now() + self.delay(failures);
             // Any change of a topic wakes all of its tasks.
             while !has_more
                 && timeout_at(until, self.replica.changed.notified())
                     .await
                     .is_ok()
-                && self.circumstances() == before
+                && self.wake_conditions() == before
             {}
         }
     }
 
-    /// A change of these calls for a round.
-    fn circumstances(&self) -> impl PartialEq + use<> {
+    /// The values whose change calls for a round.
+    fn wake_conditions(&self) -> impl PartialEq + use<> {
         let partition = &self.partition;
         let is_checked = self.replica.services.is_checked.load(Ordering::Acquire);
         (
@@ -112,28 +110,28 @@ impl ReplicaTask {
         )
     }
 
-    fn pause(&self, failures: u32) -> Duration {
+    /// The time until the next round, after this number of failed rounds in a row.
+    fn delay(&self, failures: u32) -> Duration {
         let services = &self.replica.services;
         let config = self.replica.services.config();
-        let mut pause = match failures {
+        let mut delay = match failures {
             0 => config.task_interval,
             _ => Backoff::new(config.retry_backoff, config.retry_backoff_max)
                 .pause_after(failures - 1),
         };
-        pause = pause.min(
-            config
-                .copy_max_age
-                .map_or(Duration::from_hours(24), |age| age / 8),
-        );
+        let delay_max = config
+            .copy_max_age
+            .map_or(Duration::from_hours(24), |age| age / 8);
+        delay = delay.min(delay_max);
 
         let may_restore = self.partition.reader().is_unconfirmed()
             && self.partition.config().remote_storage_enable;
         if may_restore || self.partition.restoring_epoch().is_some() {
-            pause = pause.min(RESTORING_PAUSE_MAX);
+            delay = delay.min(RESTORING_DELAY_MAX);
         }
 
         // Partitions that have started together drift apart.
-        pause - jitter(pause / 10, &*services.environment.randomness)
+        delay - jitter(delay / 10, &*services.environment.randomness)
     }
 
     async fn round(
@@ -212,7 +210,6 @@ impl ReplicaTask {
         self.note_log_end();
 
         let is_checked = self.replica.services.is_checked.load(Ordering::Acquire);
-
         match leadership.duty {
             Duty::None => Ok(Backlog::None),
             _ if !is_checked => Err(TieringError::NotReady),
@@ -286,13 +283,8 @@ impl ReplicaTask {
     async fn follow_owner(&self, epoch: LeaderEpoch) -> Result<(), TieringError> {
         let permit = self.replica.services.manifests.acquire().await;
 
-        let mut manifest = self
-            .replica
-            .remote()?
-            .manifest()
-            .await?
-            .map(|(manifest, _)| manifest)
-            .unwrap_or_default();
+        let stored = self.replica.remote()?.manifest().await?;
+        let mut manifest = stored.map(|(manifest, _)| manifest).unwrap_or_default();
 
         let reader = self.partition.reader();
         manifest.fit(&LocalLog::of(reader), epoch);
@@ -300,6 +292,7 @@ impl ReplicaTask {
         let start = manifest.offsets.start.min(reader.first_base_offset());
         self.replica.progress.lock().remote = Some(manifest.summary());
         drop((manifest, permit));
+
         self.follow_remote_start(start, epoch).await
     }
 }

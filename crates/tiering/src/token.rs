@@ -26,12 +26,12 @@ use crate::services::{Services, TieredReplica};
 use crate::store::Store;
 use crate::task::check_claim;
 
-/// Has the generation of its writer and the token, as text. After a claim, the time of that follows.
+/// The object with the generation of its writer and the token, as text. After a claim, the time of the claim follows.
 const TOKEN: &str = "token";
 /// The longest time between two renewals.
 const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(20);
-/// After a claim, all leaders take over their manifests within so many of their longest pauses between attempts.
-const DISTRUST_PAUSES: u32 = 20;
+/// After a claim, all leaders take over their manifests within this many of their longest delays between attempts.
+const DISTRUST_DELAYS: u32 = 20;
 /// How long a token that another broker has written may take to reach this one's metadata.
 const METADATA_DELAY_MAX: Duration = Duration::from_secs(2);
 
@@ -40,7 +40,7 @@ pub trait TokenController: Send + Sync + std::fmt::Debug {
     /// Resolves once the controller has committed the new token.
     ///
     /// # Errors
-    /// Why it has not, or may not have, in words for an operator.
+    /// Why the controller has not committed it, or may not have, in words for an operator.
     fn renew(&self, request: RenewBucketTokenRequest) -> BoxFuture<'_, Result<(), String>>;
 }
 
@@ -82,9 +82,9 @@ impl KnownTokens {
     }
 }
 
-/// What the object says.
+/// What the object `token` says.
 struct StoredToken {
-    /// `None` if it is missing, or of an earlier generation, whose tokens a restored cluster does not have.
+    /// The token. `None` if it is missing, or of an earlier generation, whose tokens a restored cluster does not have.
     token: Option<Uuid>,
     /// When an operator has taken the bucket from another cluster, in milliseconds since 1970, if that was recently.
     claimed_ms: Option<i64>,
@@ -108,11 +108,8 @@ impl Store {
             let mut words = str::from_utf8(bytes).ok()?.split_whitespace();
             let generation = words.next()?.parse::<u32>().ok()?;
             let token = words.next()?.parse::<Uuid>().ok()?;
-            Some((
-                generation,
-                token,
-                words.next().map(str::parse::<i64>).transpose().ok()?,
-            ))
+            let claimed_ms = words.next().map(str::parse::<i64>).transpose().ok()?;
+            Some((generation, token, claimed_ms))
         };
 
         let parsed = object.as_ref().map(|object| parse(&object.bytes));
@@ -121,6 +118,7 @@ impl Store {
             .filter(|(generation, ..)| *generation >= self.claim().generation);
         let token = current.map(|it| it.1);
         let claimed_ms = current.and_then(|it| it.2);
+
         let was_claimed = known
             .is_freshly_claimed
             .swap(claimed_ms.is_some(), Ordering::AcqRel);
@@ -129,6 +127,7 @@ impl Store {
             Ordering::AcqRel,
         );
 
+        // A token that another broker has just written may not have reached this broker's metadata yet.
         let mut newest = known.newest.subscribe();
         let is_explained = before.explain(token)
             || timeout(
@@ -148,6 +147,7 @@ impl Store {
         known
             .doubt_count
             .fetch_add(objection.is_some().into(), Ordering::AcqRel);
+
         Ok(StoredToken {
             token,
             claimed_ms,
@@ -179,8 +179,8 @@ impl Store {
             .is_some_and(|known| known.is_freshly_claimed.load(Ordering::Acquire))
     }
 
-    /// Changes whenever the token is missing, foreign or newly claimed. What this broker has written before may then be
-    /// gone or replaced.
+    /// A count that changes whenever the token is missing, foreign or newly claimed. What this broker has written
+    /// before may then be gone or replaced.
     pub(crate) fn doubt_count(&self) -> u32 {
         self.tokens
             .as_ref()
@@ -211,7 +211,6 @@ impl Services {
         is_claim: bool,
     ) -> Result<(), TieringError> {
         store.owner().await?;
-
         if store.is_taken_over() {
             return Err(TieringError::TakenOver);
         }
@@ -219,7 +218,7 @@ impl Services {
         let stored = store.read_token(known).await?;
         let tokens = known.get();
 
-        if let Some(objection) = stored.objection.clone().filter(|_| !is_claim) {
+        if !is_claim && let Some(objection) = stored.objection.clone() {
             return Err(objection);
         }
 
@@ -250,7 +249,7 @@ impl Services {
         let distrust = self
             .config()
             .retry_backoff_max
-            .saturating_mul(DISTRUST_PAUSES);
+            .saturating_mul(DISTRUST_DELAYS);
 
         // The cluster may have been stopped since, in order to rebuild its quorum.
         let time_for_leaders =
@@ -258,6 +257,7 @@ impl Services {
         let claimed_ms = stored
             .claimed_ms
             .filter(|ms| time_for_leaders(*ms) < distrust);
+
         store
             .write_token(token, claimed_ms, stored.version.as_ref())
             .await?;
@@ -309,7 +309,6 @@ impl Services {
         stored: &StoredToken,
     ) -> Result<(), TieringError> {
         store.owner().await?;
-
         if store.is_taken_over() {
             return Err(TieringError::TakenOver);
         }
@@ -336,23 +335,27 @@ pub(crate) async fn keep_renewing(services: Arc<Services>) {
     let mut is_first = true;
     loop {
         let interval = renewal_interval(&services);
-        let store = services.store.get().filter(|_| services.guards_bucket());
+        let store = if services.guards_bucket() {
+            services.store.get()
+        } else {
+            None
+        };
         let Some((store, known)) = store.and_then(|store| Some((store, store.tokens.as_ref()?)))
         else {
             sleep(interval.min(Duration::from_secs(1))).await;
             continue;
         };
 
-        let pause = match std::mem::take(&mut is_first) {
+        let delay = match std::mem::take(&mut is_first) {
             true if known.is_inherited() => 2 * interval,
             true => Duration::ZERO,
             false => interval,
         };
-        let pause = pause + jitter(interval / 4, &*services.environment.randomness);
-        if timeout(pause, known.newest.subscribe().changed())
+        let delay = delay + jitter(interval / 4, &*services.environment.randomness);
+        let is_renewed = timeout(delay, known.newest.subscribe().changed())
             .await
-            .is_ok()
-        {
+            .is_ok();
+        if is_renewed {
             continue;
         }
 

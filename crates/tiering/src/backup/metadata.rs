@@ -58,12 +58,10 @@ pub fn decode_metadata(content: &Bytes, metadata_offset: i64) -> Option<(String,
     let cluster_id = String::from_utf8(reader.bytes(true).ok()?.to_vec()).ok()?;
 
     while reader.remaining() > 0 {
-        records
-            .push(MetadataRecord::decode_frame(&mut Reader::new(&reader.bytes(true).ok()?)).ok()?);
+        let frame = reader.bytes(true).ok()?;
+        records.push(MetadataRecord::decode_frame(&mut Reader::new(&frame)).ok()?);
     }
 
-    Some((
-        cluster_id,
-        Image::from_records(metadata_offset, &records).ok()?,
-    ))
+    let image = Image::from_records(metadata_offset, &records).ok()?;
+    Some((cluster_id, image))
 }

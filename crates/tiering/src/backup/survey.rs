@@ -14,11 +14,11 @@ use crate::tails::{LogEnd, Tail, continuation};
 /// What the bucket has of a partition.
 #[derive(Clone, Debug, Default)]
 pub struct PartitionSurvey {
-    /// Whether its manifest could be read.
+    /// Whether the partition's manifest could be read.
     pub has_manifest: bool,
     /// From the log start offset to the offset at which a restored log continues.
     pub offsets: Range<Offset>,
-    /// The latest epoch in which its objects were written.
+    /// The latest leader epoch in which the partition's objects were written.
     pub leader_epoch: LeaderEpoch,
     /// The time of the newest record in milliseconds since 1970, if there are any.
     pub newest_ms: Option<i64>,
@@ -31,7 +31,7 @@ pub struct PartitionSurvey {
 }
 
 impl PartitionSurvey {
-    /// Adds the tails that continue its records.
+    /// Adds the tails that continue the surveyed records.
     fn add_tails(&mut self, manifest: &Manifest, tails: &[Tail]) {
         let end = LogEnd::of(self.offsets.end, &manifest.epochs);
         for tail in continuation(tails, end) {
@@ -53,7 +53,9 @@ impl PartitionSurvey {
             .map(|tail| tail.offsets.start)
             .filter(|start| *start > self.offsets.end)
             .min();
-        if let Some(start) = later_start.filter(|_| self.damage.is_empty()) {
+        if let Some(start) = later_start
+            && self.damage.is_empty()
+        {
             self.damage
                 .push(TieringError::TailsMissing(self.offsets.end, start.plus(-1)));
         }
@@ -65,13 +67,13 @@ impl PartitionSurvey {
 pub struct SurveyOptions<'a> {
     /// Whether all records are downloaded and verified.
     pub reads_all: bool,
-    /// Whether it is the backup of a compacted log, which ends at the first damage.
+    /// Whether the objects are the backup of a compacted log, which ends at the first damage.
     pub is_backup: bool,
-    /// Its tails. They have to be read before the manifest, which may make them obsolete.
+    /// The partition's tails. They have to be read before the manifest, which may make them obsolete.
     pub tails: &'a [Tail],
 }
 
-/// Tells damage, which is a finding, from a failure of the bucket.
+/// Separates damage, which is a finding, from a failure of the bucket.
 fn finding<T>(result: Result<T, TieringError>) -> Result<Result<T, TieringError>, TieringError> {
     match result {
         Err(error) if !error.is_damage() => Err(error),
@@ -111,6 +113,7 @@ impl RemotePartition {
         };
 
         let is_backup = is_backup || manifest.is_backup;
+
         // The producers of a backup follow from its batches.
         let state = if is_backup {
             None
@@ -168,7 +171,7 @@ impl RemotePartition {
             damage.retain(|(damaged, _)| damaged.end > start);
         }
 
-        if let Some((damaged, _)) = damage.first().filter(|_| is_backup) {
+        if is_backup && let Some((damaged, _)) = damage.first() {
             survey.offsets.end = damaged.start.max(offsets.start);
         }
 

@@ -46,6 +46,7 @@ impl Previous {
         let start = next()?;
         let end = next()?;
         let stored_end = next()?;
+
         self.newest_ms = from.after(self.newest_ms)?;
 
         let id = SegmentId {
@@ -84,12 +85,12 @@ fn decode_unlisted(from: &mut Decoder<'_>) -> Option<UnlistedSegment> {
 impl Manifest {
     /// The first bytes of the object.
     pub const KIND: [u8; 4] = *b"DPM0";
-    /// The first bytes of one that has unlisted segments, which 0.2.0 cannot read.
+    /// The first bytes of a manifest that has unlisted segments, which 0.2.0 cannot read.
     pub const KIND_WITH_UNLISTED: [u8; 4] = *b"DPM1";
-    /// The first bytes of a backup's manifest, which is otherwise the same as the previous kind.
+    /// The first bytes of a backup's manifest, which is otherwise the same as [`Self::KIND_WITH_UNLISTED`].
     pub const KIND_OF_BACKUP: [u8; 4] = *b"DPB0";
 
-    /// The object.
+    /// Encodes the manifest as an object.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = Encoder::default();
@@ -110,7 +111,6 @@ impl Manifest {
             offsets.start.0,
             offsets.end.0,
         ]);
-
         out.epochs(&Vec::from_iter(self.cleared.clone()));
         out.epochs(&self.epochs);
         out.list(&self.segments, |out, segment| previous.encode(out, segment));
@@ -123,32 +123,27 @@ impl Manifest {
             return seal(Self::KIND, &out.0);
         }
 
-        out.list(
-            &self.unlisted,
-            |out,
-             UnlistedSegment {
-                 id,
-                 since_ms,
-                 stored_bytes,
-             }| {
-                out.numbers([
-                    id.base_offset.0,
-                    id.leader_epoch.0.into(),
-                    id.attempt.into(),
-                    *since_ms,
-                    (*stored_bytes).into(),
-                ]);
-            },
-        );
+        out.list(&self.unlisted, |out, segment| {
+            let UnlistedSegment {
+                id,
+                since_ms,
+                stored_bytes,
+            } = segment;
+            out.numbers([
+                id.base_offset.0,
+                id.leader_epoch.0.into(),
+                id.attempt.into(),
+                *since_ms,
+                (*stored_bytes).into(),
+            ]);
+        });
 
-        seal(
-            if self.is_backup {
-                Self::KIND_OF_BACKUP
-            } else {
-                Self::KIND_WITH_UNLISTED
-            },
-            &out.0,
-        )
+        let kind = if self.is_backup {
+            Self::KIND_OF_BACKUP
+        } else {
+            Self::KIND_WITH_UNLISTED
+        };
+        seal(kind, &out.0)
     }
 
     /// Reads the object. `None` if it is damaged.
@@ -157,6 +152,7 @@ impl Manifest {
         let kinds = [Self::KIND, Self::KIND_WITH_UNLISTED, Self::KIND_OF_BACKUP];
         let kind = kinds.into_iter().find(|kind| bytes.starts_with(kind))?;
         let mut from = Decoder(unseal(kind, bytes)?);
+
         let mut previous = Previous::default();
         let manifest = Self {
             generation: from.number()?,
@@ -178,7 +174,7 @@ impl Manifest {
         (from.0.is_empty() && manifest.is_ordered()).then_some(manifest)
     }
 
-    /// Whether its segments ascend without overlapping, and end within its offsets.
+    /// Whether the segments ascend without overlapping, and end within the manifest's offsets.
     pub(crate) fn is_ordered(&self) -> bool {
         let ends = self.segments.iter().map(|segment| segment.offsets.end);
         [Offset(0), self.offsets.start]

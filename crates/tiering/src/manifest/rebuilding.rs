@@ -17,11 +17,11 @@ use crate::store::RemotePartition;
 /// A segment as its objects describe it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredSegment {
-    /// Its entry for a manifest.
+    /// The segment's entry for a manifest.
     pub segment: RemoteSegment,
-    /// Whether none of its objects is missing, and none of those that were read is damaged.
+    /// Whether none of the segment's objects is missing, and none of those that were read is damaged.
     pub is_complete: bool,
-    /// The leader epochs of its batches, each with offsets that are known to have it.
+    /// The leader epochs of the segment's batches, each with offsets that are known to have it.
     epochs: Vec<(LeaderEpoch, Range<Offset>)>,
 }
 
@@ -32,9 +32,9 @@ pub struct StoredSegment {
      offset {offset} on, which the first one still reaches"
 )]
 pub struct Ambiguity {
-    /// The one with the earlier leader epoch.
+    /// The segment with the earlier leader epoch.
     pub earlier: SegmentId,
-    /// The other one.
+    /// The segment with the later leader epoch.
     pub later: SegmentId,
     /// Where the later epoch begins.
     pub offset: Offset,
@@ -43,7 +43,7 @@ pub struct Ambiguity {
 /// The result of a rebuild.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RebuiltManifest {
-    /// It has neither a generation nor a count of writes yet.
+    /// The new manifest, which has neither a generation nor a count of writes yet.
     pub manifest: Manifest,
     /// The segments whose records others have as well.
     pub redundant: Vec<SegmentId>,
@@ -138,11 +138,11 @@ fn common_epochs(stored: &[StoredSegment]) -> Result<Vec<(LeaderEpoch, Offset)>,
 }
 
 impl RemotePartition {
-    /// Reads the index of a segment, and as few chunks as tell its leader epochs. `None` if it has no usable index or
+    /// Reads the index of a segment, and as few chunks as show its leader epochs. `None` if it has no usable index or
     /// no records, as after an interrupted upload.
     ///
     /// # Errors
-    /// The bucket's.
+    /// If the bucket fails.
     pub async fn stored_segment(
         &self,
         id: SegmentId,
@@ -162,6 +162,7 @@ impl RemotePartition {
             .iter()
             .map(|name| format!("{folder}/{name}"))
             .collect();
+
         let is_there =
             |chunk: &&ChunkEntry| keys.contains(&self.chunk_key(id, chunk.offsets.start));
         let chunks: Vec<&ChunkEntry> = index.chunks.iter().filter(is_there).collect();
@@ -181,10 +182,10 @@ impl RemotePartition {
             }
 
             let before = read[&first].last();
-            let behind = read[&last].first();
+            let after = read[&last].first();
             let is_one_epoch = before
-                .zip(behind)
-                .is_some_and(|(before, behind)| before.0 == behind.0);
+                .zip(after)
+                .is_some_and(|(before, after)| before.0 == after.0);
             if last - first > 1 && !is_one_epoch {
                 spans.extend([(first, first.midpoint(last)), (first.midpoint(last), last)]);
             }

@@ -306,7 +306,9 @@ impl Replica {
 proptest! {
     #[test]
     fn any_leader_finds_exactly_its_own_records(steps in prop::collection::vec((0..3_usize, 0..6_usize, 0..32_u8), 0..120)) {
-        let (mut manifest, mut objects, mut replicas) = (Manifest::default(), BTreeMap::new(), vec![Replica::default(); 3]);
+        let mut manifest = Manifest::default();
+        let mut objects = BTreeMap::new();
+        let mut replicas = vec![Replica::default(); 3];
         for (epoch, (leader, appended, choices)) in (0..).zip(steps) {
             let chosen = |bit: u8| choices >> bit & 1 == 1;
             replicas[leader].records.extend(vec![epoch; appended]);
@@ -328,8 +330,10 @@ proptest! {
                 }
                 prop_assert_eq!(Manifest::decode(&manifest.encode()), Some(manifest.clone()));
             }
-            for replica in replicas.iter_mut().filter(|_| chosen(4)) {
-                replica.local_base = replica.local_base.max(manifest.uploaded_end(&replica.log(i32::MAX)).0);
+            if chosen(4) {
+                for replica in &mut replicas {
+                    replica.local_base = replica.local_base.max(manifest.uploaded_end(&replica.log(i32::MAX)).0);
+                }
             }
         }
     }

@@ -10,7 +10,7 @@ impl Tail {
     /// The first bytes of the object.
     pub const KIND: [u8; 4] = *b"DTL0";
 
-    /// Makes an object.
+    /// Encodes tails as one object.
     #[must_use]
     pub fn encode_all(tails: &[Self]) -> Bytes {
         let mut out = Encoder::default();
@@ -23,7 +23,6 @@ impl Tail {
                 tail.offsets.start.0,
                 tail.offsets.end.0,
             ]);
-
             out.epochs(&tail.epochs);
             out.numbers([tail.last_stable_offset.0, tail.newest_ms]);
             out.bytes(&tail.batches);
@@ -45,9 +44,9 @@ impl Tail {
             let last_stable_offset = Offset(from.number()?);
             let newest_ms = from.number()?;
             let batches = object.slice_ref(from.bytes()?);
+
             let size_bytes = batches.len() as u64;
             let is_valid = offsets.start >= Offset(0) && !offsets.is_empty();
-
             let tail = Self {
                 partition,
                 leader_epoch,

@@ -21,13 +21,13 @@ use crate::store::Store;
 
 /// Stands for `remote.log.copy.max.age.ms` if there is no such limit, because there may have been one.
 const USUAL_AGE_MAX: Duration = Duration::from_mins(15);
-/// So many failed passes in a row make a finding.
+/// The number of failed passes in a row that make a finding.
 const LASTING_FAILURES: u32 = 2;
 
 /// What a broker knows about its objects with tails.
 #[derive(Debug, Default)]
 pub(crate) struct TailObjects {
-    /// The keys of those that this process has written, and not deleted.
+    /// The keys of the objects that this process has written, and not deleted.
     pub(crate) written: BTreeSet<String>,
     /// Why uploads keep failing.
     pub(crate) upload_problem: Option<TieringError>,
@@ -39,23 +39,23 @@ pub(crate) struct TailObjects {
 pub(crate) async fn keep_collecting(manager: Weak<RemoteLogManager>, services: Arc<Services>) {
     let age_max = services.config().copy_max_age.unwrap_or(USUAL_AGE_MAX);
     let lifetime = tail_lifetime(age_max);
-    let mut pause = age_max;
+    let mut delay = age_max;
     let mut failures = 0;
     loop {
-        sleep(pause).await;
+        sleep(delay).await;
 
         let Some(manager) = manager.upgrade() else {
             return;
         };
-
-        let Some(store) = manager
-            .writable_store()
-            .filter(|_| services.guards_bucket())
-        else {
+        let Some(store) = manager.writable_store() else {
             continue;
         };
+        if !services.guards_bucket() {
+            continue;
+        }
 
         let found = manager.find_former_backups(&store).await;
+
         let now_ms = services.environment.clock.now_ms();
         let mut pass = Pass {
             services: &services,
@@ -76,12 +76,15 @@ pub(crate) async fn keep_collecting(manager: Weak<RemoteLogManager>, services: A
         let error = pass.run().await.and(found).err();
         failures = if error.is_some() { failures + 1 } else { 0 };
 
-        if let Some(error) = error.as_ref().filter(|_| failures == LASTING_FAILURES) {
+        if failures == LASTING_FAILURES
+            && let Some(error) = &error
+        {
             tracing::warn!(%error, "cannot delete temporary copies of records from the bucket; retrying");
         }
 
-        pause = if failures == 1 { age_max } else { lifetime / 8 };
-        services.tails.lock().deletion_problem = error.filter(|_| failures >= LASTING_FAILURES);
+        delay = if failures == 1 { age_max } else { lifetime / 8 };
+        let is_lasting = failures >= LASTING_FAILURES;
+        services.tails.lock().deletion_problem = if is_lasting { error } else { None };
     }
 }
 
@@ -90,16 +93,16 @@ struct Pass<'a> {
     services: &'a Services,
     store: Arc<Store>,
     replicas: BTreeMap<PartitionKey, Arc<TieredReplica>>,
-    /// Later objects are in their grace period. Like the next, it is in milliseconds since 1970.
+    /// Objects that were written after this time are in their grace period. It is in milliseconds since 1970.
     latest_deletable_ms: i64,
-    /// All records of earlier objects should have their segments.
+    /// All records in objects up to this time should have their segments. It is in milliseconds since 1970.
     latest_overdue_ms: i64,
     /// The offset up to which each partition needs no tails, as far as that has been asked.
     obsolete_ends: BTreeMap<PartitionKey, Result<Offset, TieringError>>,
 }
 
 impl Pass<'_> {
-    /// An object that cannot be deleted holds up no other.
+    /// Collects all objects that are due. An object that cannot be deleted holds up no other.
     async fn run(&mut self) -> Result<(), TieringError> {
         let node_id = self.services.node_id;
         let mut keys = self.own_keys().await?;
@@ -118,8 +121,8 @@ impl Pass<'_> {
                 }
             }
         }
-
         drop(image);
+
         let mut result = Ok(());
         for key in keys {
             if let Some(written_ms) = written_ms(&key).filter(|ms| *ms <= self.latest_deletable_ms)
@@ -136,6 +139,7 @@ impl Pass<'_> {
         let written = self.services.tails.lock().written.clone();
         let folder = folder_of(&self.store, self.services.node_id);
         let keys = BTreeSet::from_iter(self.store.tail_keys_in(&folder).await?);
+
         let vanished: BTreeSet<&String> = written.difference(&keys).collect();
         if let Some(first) = vanished.first() {
             tracing::warn!(
@@ -149,9 +153,9 @@ impl Pass<'_> {
                 .lock()
                 .written
                 .retain(|key| !vanished.contains(key));
-            self.replicas
-                .values()
-                .for_each(|replica| replica.progress.lock().forget_tails());
+            for replica in self.replicas.values() {
+                replica.progress.lock().forget_tails();
+            }
         }
 
         Ok(keys)
@@ -160,6 +164,7 @@ impl Pass<'_> {
     async fn collect(&mut self, key: String, written_ms: i64) -> Result<(), TieringError> {
         let services = self.services;
         let _memory = services.upload_memory.take(OBJECT_BYTES).await;
+
         let is_overdue = written_ms <= self.latest_overdue_ms;
         let tails = match self.store.tails(&key).await {
             Err(error @ TieringError::Damaged(_)) => {
@@ -173,10 +178,10 @@ impl Pass<'_> {
         let mut result = Ok(());
         for tail in tails {
             let obsolete_end = self.obsolete_end(tail.partition).await;
-            if !obsolete_end
+            let is_obsolete = obsolete_end
                 .as_ref()
-                .is_ok_and(|end| tail.offsets.end <= *end)
-            {
+                .is_ok_and(|end| tail.offsets.end <= *end);
+            if !is_obsolete {
                 result = result.and(obsolete_end.map(drop));
                 if !is_overdue {
                     return result;
@@ -205,9 +210,9 @@ impl Pass<'_> {
     ) -> Result<(), TieringError> {
         if self.services.tails.lock().written.remove(&key) {
             tracing::warn!(%error, "uploading the newest records of all partitions again");
-            self.replicas
-                .values()
-                .for_each(|replica| replica.progress.lock().forget_tails());
+            for replica in self.replicas.values() {
+                replica.progress.lock().forget_tails();
+            }
         } else if is_overdue {
             tracing::warn!(%error, "deleting it, because it would only hold up a restore");
             self.store

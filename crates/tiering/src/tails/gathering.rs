@@ -17,7 +17,7 @@ use super::{OBJECT_BYTES, Tail};
 use crate::error::TieringError;
 use crate::services::Services;
 
-/// So many objects are downloaded at a time.
+/// The number of objects that are downloaded at a time.
 const DOWNLOADS_MAX: usize = 16;
 
 #[derive(Debug)]
@@ -51,7 +51,6 @@ impl TailRequests {
                 reply,
             },
         );
-
         self.has_more.notify_one();
         answer.await.unwrap_or(Err(TieringError::NotReady))
     }
@@ -72,7 +71,6 @@ pub(crate) async fn keep_gathering(services: Arc<Services>) {
 
         let mut requests = std::mem::take(&mut *services.tail_requests.waiting.lock());
         requests.retain(|_, request| !request.reply.is_closed());
-
         if requests.is_empty() {
             continue;
         }
@@ -131,6 +129,7 @@ async fn pass(
             });
         }
 
+        // Partitions whose tails no longer fit into the memory wait for the next pass.
         while size_bytes > size_bytes_max
             && requests.len() > 1
             && let Some((partition, request)) = requests.pop_last()

@@ -17,9 +17,9 @@ use crate::status::RemoteCount;
 use crate::store::Store;
 use crate::task::ReplicaTask;
 
-/// So many partitions are synced and read at a time.
+/// The number of partitions that are synced and read at a time.
 const READS_MAX: usize = 4;
-/// So many failed attempts in a row make a finding.
+/// The number of failed attempts in a row that make a finding.
 const LASTING_FAILURES: u32 = 2;
 
 /// The key of the folder with a broker's objects.
@@ -57,13 +57,16 @@ pub(crate) async fn keep_uploading(manager: Weak<RemoteLogManager>, services: Ar
         } else {
             None
         };
-        failures = if error.is_some() { failures + 1 } else { 0 };
 
-        if let Some(error) = error.as_ref().filter(|_| failures == LASTING_FAILURES) {
+        failures = if error.is_some() { failures + 1 } else { 0 };
+        if failures == LASTING_FAILURES
+            && let Some(error) = &error
+        {
             tracing::warn!(%error, "cannot upload the newest records of quiet partitions; retrying");
         }
 
-        services.tails.lock().upload_problem = error.filter(|_| failures >= LASTING_FAILURES);
+        let is_lasting = failures >= LASTING_FAILURES;
+        services.tails.lock().upload_problem = if is_lasting { error } else { None };
     }
 }
 
@@ -97,6 +100,7 @@ async fn upload_all(
         .map(read)
         .collect();
     let mut reads = stream::iter(reads).buffer_unordered(READS_MAX);
+
     let mut gathered = Vec::new();
     let mut size_bytes = 0;
     while let Some(found) = reads.next().await {
@@ -136,6 +140,7 @@ async fn upload(
     let object = Tail::encode_all(&tails);
     services.upload_quota.take(object.len()).await;
     store.put(&key, object).await?;
+
     tracing::debug!(
         key,
         partition_count = tails.len(),

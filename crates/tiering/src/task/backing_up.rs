@@ -29,7 +29,7 @@ pub(super) enum NewBackup {
 }
 
 impl NewBackup {
-    /// Whether a write whose answer was lost has listed it.
+    /// Whether a write whose answer was lost has listed this backup.
     fn is_listed_in(&self, manifest: &Manifest) -> bool {
         matches!(self, Self::UnderWay { uploaded, .. } if !uploaded.is_empty() && *uploaded == manifest.segments)
     }
@@ -58,7 +58,7 @@ impl ReplicaTask {
         }
 
         if !matches!(leadership.new_backup, NewBackup::Unneeded) {
-            // A listing would take its segments for garbage, so nothing is deleted meanwhile.
+            // A listing would mistake the new segments for garbage, so nothing is deleted meanwhile.
             return self.upload_new_backup(leadership).await;
         }
 
@@ -77,7 +77,7 @@ impl ReplicaTask {
         }
     }
 
-    /// Removes the backup of a topic that is no longer to have one. A restore would take it for a recent one.
+    /// Removes the backup of a topic that is no longer to have one. A restore would mistake it for a recent one.
     pub(super) async fn end_backup(
         &self,
         leadership: &mut Leadership,
@@ -124,7 +124,6 @@ impl ReplicaTask {
         self.begin_claim(leadership, &manifest)?;
 
         let log = self.local_log(leadership)?;
-
         if leadership.new_backup.is_listed_in(&manifest) {
             leadership.new_backup = NewBackup::Unneeded;
         }
@@ -136,14 +135,9 @@ impl ReplicaTask {
             leadership.new_backup = NewBackup::Needed;
         }
 
-        self.write(
-            leadership,
-            manifest,
-            version,
-            ManifestChange::BackupClaim(leadership.epoch()),
-            &log,
-        )
-        .await
+        let change = ManifestChange::BackupClaim(leadership.epoch());
+        self.write(leadership, manifest, version, change, &log)
+            .await
     }
 
     /// Adds the next segment to the listed backup if one is due, or finds that a new backup is needed.
@@ -153,10 +147,8 @@ impl ReplicaTask {
             summary.size_bytes > 2 * self.partition.reader().size_bytes() + OBSOLETE_BYTES_MIN;
         let has_lost_objects = self.replica.progress.lock().missing.is_some();
         if !is_obsolete && !has_lost_objects {
-            let Some(part) = self
-                .next_part(leadership, self.partition.high_watermark())
-                .await?
-            else {
+            let committed_end = self.partition.high_watermark();
+            let Some(part) = self.next_part(leadership, committed_end).await? else {
                 return Ok(Backlog::None);
             };
 

@@ -1,7 +1,7 @@
 //! Refuses a claim of the bucket that would hide records.
 //!
 //! After a claim, the leaders set aside the remote records that they lack. Those that continue a log are the cluster's
-//! own if it has come back from older disks, or else a copy's. Nothing tells the two apart, so the operator has to take
+//! own if it has come back from older disks, or else a copy's. Nothing distinguishes them, so the operator has to take
 //! them over or leave them out first.
 
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use crate::services::{Services, TieredReplica};
 use crate::store::retrying;
 use crate::tails::continuation;
 
-/// A refusal names so many partitions.
+/// The most partitions that a refusal names.
 const NAMES_MAX: usize = 10;
 
 /// Checks the partitions that this broker leads, given its replicas.
@@ -31,8 +31,8 @@ pub(crate) async fn check_claim(
         .iter()
         .map(ReplicaTask::is_continued_in_bucket)
         .collect();
-
     let answers = try_join_all(answers).await?;
+
     let continued = leaders
         .iter()
         .zip(answers)
@@ -70,10 +70,10 @@ fn leaders(
             continue;
         }
 
-        for (index, _) in topic
+        let led_or_offline = topic
             .partitions()
-            .filter(|(_, it)| it.leader.is_none_or(|id| id == services.node_id))
-        {
+            .filter(|(_, it)| it.leader.is_none_or(|id| id == services.node_id));
+        for (index, _) in led_or_offline {
             let leader = replicas.get(&(topic.id, index)).and_then(|&replica| {
                 let partition = replica
                     .partition
@@ -96,7 +96,7 @@ fn leaders(
 }
 
 impl ReplicaTask {
-    /// Whether tails or segments have later records of the same history as all of this log.
+    /// Whether tails or segments share the history of all of this log, and have later records.
     async fn is_continued_in_bucket(&self) -> Result<bool, TieringError> {
         let services = &self.replica.services;
         let remote = self.replica.remote()?;
@@ -109,8 +109,8 @@ impl ReplicaTask {
         if !continuation(&tails, end).is_empty() {
             return Ok(true);
         }
-
         drop(tails);
+
         let _permit = services.manifests.acquire().await;
 
         match retrying(|| remote.manifest()).await {

@@ -8,12 +8,11 @@ use crate::error::TieringError;
 use crate::store::retrying;
 
 impl ReplicaTask {
-    /// This has to precede uploads and local retention, which would make wrong indexes permanent.
+    /// Restores the producer snapshot at the first local segment from the bucket. This has to precede uploads and local
+    /// retention, which would make wrong indexes permanent.
     pub(super) async fn restore_first_snapshot(&self) -> Result<(), TieringError> {
-        match self
-            .state_at(self.partition.reader().first_base_offset())
-            .await
-        {
+        let offset = self.partition.reader().first_base_offset();
+        match self.state_at(offset).await {
             Ok(state) => {
                 self.on_disk(move |it| it.change_log(|log| log.restore_first_snapshot(&state)))
                     .await
@@ -28,7 +27,8 @@ impl ReplicaTask {
         }
     }
 
-    /// Replicas roll their segments at different offsets, so the bucket may have no snapshot there.
+    /// Builds the state of the log at `offset` from an earlier snapshot and the batches after it. Replicas roll their
+    /// segments at different offsets, so the bucket may have no snapshot there.
     async fn state_at(&self, offset: Offset) -> Result<LogState, TieringError> {
         let remote = self.replica.remote()?;
         let permit = self.replica.services.manifests.acquire().await;
@@ -49,12 +49,11 @@ impl ReplicaTask {
         let segments: Result<Vec<_>, _> = segments.collect();
         drop((manifest, permit));
 
-        for segment in &segments.map_err(|gap| TieringError::Gap(gap.start, gap.end.plus(-1)))? {
+        let segments = segments.map_err(|gap| TieringError::Gap(gap.start, gap.end.plus(-1)))?;
+        for segment in &segments {
             let end = segment.offsets.end.min(offset);
-            for chunk in retrying(|| remote.index(segment))
-                .await?
-                .chunks_in(state.offset..end)
-            {
+            let index = retrying(|| remote.index(segment)).await?;
+            for chunk in index.chunks_in(state.offset..end) {
                 let (batches, _memory) = self.download(segment, chunk).await?;
                 state.advance(&batches, chunk.offsets.end.min(end));
             }

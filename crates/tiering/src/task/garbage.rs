@@ -19,13 +19,13 @@ use crate::status::RemoteCount;
 const SWEEP_DELAY: Duration = Duration::from_mins(2);
 /// The time between two listings otherwise.
 const SWEEP_INTERVAL: Duration = Duration::from_hours(24);
-/// The same while segments are missing, which an operator may put back.
+/// The time between two listings while segments are missing, which an operator may put back.
 const MISSING_INTERVAL: Duration = Duration::from_mins(15);
-/// So many segments are deleted between two uploads.
+/// The most segments that are deleted between two uploads.
 const DELETIONS_PER_ROUND: usize = 16;
-/// The pauses between the attempts to delete one segment. Stores do not tell a held object from other failures.
+/// The delays between the attempts to delete one segment. Stores report a held object like any other failure.
 const DELETION_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_mins(15));
-/// So many failed attempts make a finding.
+/// The number of failed attempts that make a finding.
 const LASTING_FAILURES: u32 = 3;
 
 /// The attempts to delete a segment, all of which have failed.
@@ -40,7 +40,7 @@ pub(super) struct Garbage {
     segments: BTreeMap<SegmentId, UnlistedSegment>,
     failed: BTreeMap<SegmentId, FailedDeletion>,
     sweep_at: Instant,
-    /// Until then, objects may appear that nobody lists.
+    /// The time until which objects may still appear that no manifest lists.
     unsettled_until: Instant,
 }
 
@@ -70,7 +70,7 @@ impl Garbage {
         );
     }
 
-    /// What it will be once `changed` is written, which lacks the `unlisted` segments from `now_ms` on.
+    /// The garbage once `changed` is written, which lacks the `unlisted` segments from `now_ms` on.
     pub(super) fn after(
         &self,
         changed: &Manifest,
@@ -110,14 +110,14 @@ impl Garbage {
         self.failed.retain(|id, _| self.segments.contains_key(id));
     }
 
-    /// Those that were unlisted by `latest_ms`.
+    /// The segments that were unlisted by `latest_ms`.
     fn due(&self, latest_ms: i64) -> impl Iterator<Item = &UnlistedSegment> {
         self.segments
             .values()
             .filter(move |segment| segment.since_ms <= latest_ms)
     }
 
-    /// The next ones to delete.
+    /// The next segments to delete.
     fn next(&self, latest_ms: i64) -> Vec<SegmentId> {
         let may_try = |id: &SegmentId| {
             self.failed
@@ -145,6 +145,7 @@ impl ReplicaTask {
 
         let latest_ms = self.latest_deletable_ms();
         let deleted = self.delete_next(leadership, latest_ms).await;
+
         let garbage = &leadership.garbage;
         let sizes: Vec<_> = garbage
             .due(latest_ms)
@@ -193,12 +194,9 @@ impl ReplicaTask {
         let permit = self.replica.services.manifests.acquire().await;
         let (manifest, _) = self.claimed(leadership).await?;
         let permitted = next.iter().map(|id| {
-            Ok((
-                *id,
-                BucketRemoval::unlisted_segment(remote, &manifest, *id)?,
-            ))
+            let removal = BucketRemoval::unlisted_segment(remote, &manifest, *id)?;
+            Ok((*id, removal))
         });
-
         let permitted: Vec<_> = permitted.collect::<Result<_, TieringError>>()?;
         drop((manifest, permit));
 
@@ -206,6 +204,7 @@ impl ReplicaTask {
             let _permit = self.replica.services.deletions.acquire().await;
             (id, remote.store.remove(removal).await)
         };
+
         let garbage = &mut leadership.garbage;
         let mut errors = Vec::new();
         for (id, deleted) in join_all(permitted.into_iter().map(delete)).await {
@@ -248,17 +247,19 @@ impl ReplicaTask {
     }
 
     /// Finds the listed segments that lack objects, and those that this leader or an earlier one has left unlisted.
-    /// Nobody can list the latter any more.
+    /// No leader can list the latter any more.
     async fn sweep(&self, leadership: &mut Leadership) -> Result<(), TieringError> {
         let remote = self.replica.remote()?;
         let deletions = self.replica.services.deletions.acquire().await;
         let began = Instant::now();
         let summary = leadership.summary()?;
         let listing = Listing::of(&remote, &summary).await?;
+
         let permit = self.replica.services.manifests.acquire().await;
 
         // A quiet partition has no other occasion to miss its manifest.
         let (manifest, _) = self.read_claimed(leadership).await?;
+
         let mut lacking = manifest
             .segments
             .iter()
@@ -278,11 +279,9 @@ impl ReplicaTask {
         let garbage = &mut leadership.garbage;
         let known_count = garbage.segments.len();
 
-        for id in listing
-            .stored
-            .into_iter()
-            .filter(|id| !has_gap && id.leader_epoch <= epoch && !listed.contains(id))
-        {
+        let is_garbage =
+            |id: &SegmentId| !has_gap && id.leader_epoch <= epoch && !listed.contains(id);
+        for id in listing.stored.into_iter().filter(is_garbage) {
             garbage.segments.entry(id).or_insert(UnlistedSegment {
                 id,
                 since_ms,
@@ -292,16 +291,18 @@ impl ReplicaTask {
 
         let has_found_more = garbage.segments.len() > known_count;
 
-        garbage.sweep_at = began
-            + match &missing {
-                _ if began < garbage.unsettled_until => SWEEP_DELAY,
-                Some(_) => MISSING_INTERVAL,
-                None if has_gap => MISSING_INTERVAL,
-                None => SWEEP_INTERVAL,
-            };
+        let interval = match &missing {
+            _ if began < garbage.unsettled_until => SWEEP_DELAY,
+            Some(_) => MISSING_INTERVAL,
+            None if has_gap => MISSING_INTERVAL,
+            None => SWEEP_INTERVAL,
+        };
+        garbage.sweep_at = began + interval;
 
         let before = std::mem::replace(&mut self.replica.progress.lock().missing, missing.clone());
-        if let Some(error) = missing.filter(|_| before.is_none()) {
+        if before.is_none()
+            && let Some(error) = missing
+        {
             let topic_partition = self.partition.topic_partition();
             tracing::error!(%topic_partition, %error, "records are missing from the bucket");
         }

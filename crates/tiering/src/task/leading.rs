@@ -29,9 +29,9 @@ struct Claim {
 pub(super) struct Leadership {
     epoch: LeaderEpoch,
     pub(super) duty: Duty,
-    /// The store's count when this began.
+    /// The store's count of doubts when this leadership began.
     pub(super) doubt_count: u32,
-    /// `None` at first, and after a write has failed.
+    /// The manifest that this leader has written last. `None` at first, and after a write has failed.
     claim: Option<Claim>,
     /// Whether uploads are off, and the manifest was found without segments.
     pub(super) is_emptied: bool,
@@ -66,16 +66,12 @@ impl Leadership {
     }
 
     pub(super) fn summary(&self) -> Result<RemoteSummary, TieringError> {
-        Ok(self
-            .claim
-            .as_ref()
-            .ok_or(TieringError::Outdated)?
-            .summary
-            .clone())
+        let claim = self.claim.as_ref().ok_or(TieringError::Outdated)?;
+        Ok(claim.summary.clone())
     }
 }
 
-/// Finds a segment with records that the manifest takes for deleted. It was uploaded after tiering was turned off and
+/// Finds a segment with records that the manifest counts as deleted. It was uploaded after tiering was turned off and
 /// on, and an operator may have put back the manifest of that moment.
 async fn find_later_upload(
     remote: &RemotePartition,
@@ -93,7 +89,6 @@ async fn find_later_upload(
             .bucket()
             .get(&remote.index_key(segment))
             .await?;
-
         if index.is_some() {
             return Ok(Some(segment));
         }
@@ -177,23 +172,16 @@ impl ReplicaTask {
         }
 
         let former_end = manifest.offsets.end;
-
         if is_suspect {
             manifest.distrust(&log);
         }
 
         let newest_ms = manifest.newest_before(&log);
+        let change = ManifestChange::Claim(leadership.epoch);
+        self.write(leadership, manifest, version, change, &log)
+            .await?;
 
-        self.write(
-            leadership,
-            manifest,
-            version,
-            ManifestChange::Claim(leadership.epoch),
-            &log,
-        )
-        .await?;
-
-        // After a claim, it uploads its local records again.
+        // After an operator's claim of the bucket, the leader uploads its local records again.
         let end = if is_suspect {
             log.end
         } else {
@@ -209,7 +197,8 @@ impl ReplicaTask {
             );
         }
 
-        if let Some(newest_ms) = newest_ms.filter(|_| self.partition.reader().lacks_newest_remote())
+        if let Some(newest_ms) = newest_ms
+            && self.partition.reader().lacks_newest_remote()
         {
             let note = move |it: &Partition| {
                 it.change_log(|it| it.note_newest_remote(log.local_base, newest_ms))
@@ -253,24 +242,13 @@ impl ReplicaTask {
         &self,
         leadership: &mut Leadership,
     ) -> Result<(Manifest, Version), TieringError> {
-        let own = leadership
-            .claim
-            .as_ref()
-            .ok_or(TieringError::Outdated)?
-            .version
-            .clone();
+        let claim = leadership.claim.as_ref().ok_or(TieringError::Outdated)?;
+        let own = claim.version.clone();
 
-        let cached = self
-            .replica
-            .services
-            .downloads
-            .manifests
-            .lock()
-            .get(self.replica.key);
-
-        if let Some(cached) = cached
-            .and_then(Result::ok)
-            .filter(|cached| cached.version == own)
+        let manifests = &self.replica.services.downloads.manifests;
+        let cached = manifests.lock().get(self.replica.key);
+        if let Some(Ok(cached)) = cached
+            && cached.version == own
         {
             return Ok((cached.manifest.clone(), own));
         }
@@ -278,27 +256,22 @@ impl ReplicaTask {
         self.read_claimed(leadership).await
     }
 
-    /// Reads that manifest from the bucket. If it has vanished or was replaced, the next round claims the bucket's.
+    /// Reads this leader's manifest from the bucket. If it has vanished or was replaced, the next round claims again.
     pub(super) async fn read_claimed(
         &self,
         leadership: &mut Leadership,
     ) -> Result<(Manifest, Version), TieringError> {
-        let own = leadership
-            .claim
-            .as_ref()
-            .ok_or(TieringError::Outdated)?
-            .version
-            .clone();
+        let claim = leadership.claim.as_ref().ok_or(TieringError::Outdated)?;
+        let own = claim.version.clone();
 
         let remote = self.replica.remote()?;
-        remote
-            .manifest()
-            .await?
-            .filter(|(_, version)| *version == own)
-            .ok_or_else(|| {
+        match remote.manifest().await? {
+            Some((manifest, version)) if version == own => Ok((manifest, version)),
+            _ => {
                 leadership.claim = None;
-                BucketError::Conflict(remote.manifest_key()).into()
-            })
+                Err(BucketError::Conflict(remote.manifest_key()).into())
+            }
+        }
     }
 
     pub(super) async fn change(
@@ -332,14 +305,16 @@ impl ReplicaTask {
         } else {
             Vec::new()
         };
-        leadership.claim = None;
 
+        // A write that fails may still be applied, so the manifest is unknown until this one has succeeded.
+        leadership.claim = None;
         let written = self
             .replica
             .remote()?
             .write_manifest(&mut manifest, former.as_ref())
             .await;
         let version = written.inspect_err(|_| leadership.garbage.expect_unlisted_objects())?;
+
         unlisted.log(self.partition.topic_partition());
         leadership.garbage.set(garbage);
 
@@ -372,11 +347,11 @@ impl ReplicaTask {
             return Ok(());
         }
 
-        if summary.first.as_ref().is_some_and(|first| {
+        let seems_expired = summary.first.as_ref().is_some_and(|first| {
             self.total_retention(&summary, Some(self.now_ms()))
                 .expires(first)
-        }) && let Some(replicas) = self.replica.services.replicas.upgrade()
-        {
+        });
+        if seems_expired && let Some(replicas) = self.replica.services.replicas.upgrade() {
             replicas.compare_clocks().await;
         }
 
@@ -393,7 +368,7 @@ impl ReplicaTask {
             .await
     }
 
-    /// Without a time, nothing expires by its age.
+    /// The limits of the total retention at `now_ms`. Without a time, nothing expires by its age.
     fn total_retention(&self, remote: &RemoteSummary, now_ms: Option<i64>) -> Retention {
         let config = self.partition.config();
         // A bucket does not fill up, so it can wait until an operator has checked the limits of a rebuilt quorum.
@@ -404,19 +379,19 @@ impl ReplicaTask {
             return Retention::default();
         }
 
-        let size_bytes = remote.size_bytes
-            + self
-                .partition
-                .reader()
-                .local_tail(remote.offsets.end)
-                .size_bytes;
-
+        let local = self.partition.reader().local_tail(remote.offsets.end);
+        let size_bytes = remote.size_bytes + local.size_bytes;
         let size_max = u64::try_from(config.retention_bytes).ok();
+
+        let oldest_ms = if config.retention_ms >= 0 {
+            now_ms.map(|now_ms| now_ms.saturating_sub(config.retention_ms))
+        } else {
+            None
+        };
+
         Retention {
             excess_bytes: size_max.and_then(|max| size_bytes.checked_sub(max)),
-            oldest_ms: now_ms
-                .filter(|_| config.retention_ms >= 0)
-                .map(|now_ms| now_ms.saturating_sub(config.retention_ms)),
+            oldest_ms,
         }
     }
 
@@ -428,10 +403,8 @@ impl ReplicaTask {
             return Ok(Backlog::None);
         }
 
-        let Some(part) = self
-            .next_part(leadership, self.partition.last_stable_offset())
-            .await?
-        else {
+        let committed_end = self.partition.last_stable_offset();
+        let Some(part) = self.next_part(leadership, committed_end).await? else {
             return Ok(Backlog::None);
         };
 
@@ -441,7 +414,6 @@ impl ReplicaTask {
             .reader()
             .local_tail(part.offsets.end)
             .size_bytes;
-
         if !config.is_remote_copy_due(self.now_ms().saturating_sub(newest_ms), following_bytes) {
             return Ok(Backlog::None);
         }
@@ -452,7 +424,7 @@ impl ReplicaTask {
         Ok(Backlog::More)
     }
 
-    /// Completes an upload.
+    /// Completes an upload by listing it in the manifest.
     pub(super) async fn list(
         &self,
         leadership: &mut Leadership,

@@ -11,13 +11,13 @@ use crate::store::{RemotePartition, SegmentObjects};
 /// Of a partition with more objects, only the folders are listed. Its uploads wait meanwhile, and stores list about
 /// 5,000 names a second.
 const LISTED_OBJECTS_MAX: u64 = 250_000;
-/// Stores list so many names for one request.
+/// The number of names that stores list for one request.
 const PAGE_NAMES: u64 = 1000;
 
 /// What a partition's folder has.
 pub(super) struct Listing {
     pub(super) stored: BTreeSet<SegmentId>,
-    /// `None` if they are too many.
+    /// The objects of each segment. `None` if they are too many to list.
     objects: Option<BTreeMap<SegmentId, SegmentObjects>>,
 }
 

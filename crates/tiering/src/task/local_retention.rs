@@ -17,7 +17,7 @@ use crate::error::TieringError;
 use crate::manifest::{LocalLog, Manifest, RemoteSegment, SegmentId};
 use crate::status::RemoteSummary;
 
-/// The pauses between two looks for objects that are missing, which an operator may put back.
+/// The delays between two looks for objects that are missing, which an operator may put back.
 const MISSING_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_mins(15));
 
 /// The segment before which local retention has stopped, because it lacks objects.
@@ -33,7 +33,7 @@ pub(super) struct MissingCopy {
 struct Copies {
     end: Offset,
     segments: Vec<RemoteSegment>,
-    /// That of their manifest.
+    /// The summary of the manifest that lists the segments.
     summary: RemoteSummary,
 }
 
@@ -66,7 +66,7 @@ impl ReplicaTask {
         leadership: &mut Leadership,
         expired_end: Offset,
     ) -> Result<(), TieringError> {
-        // After a write has failed, nobody knows what the manifest lists.
+        // After a write has failed, it is unknown what the manifest lists.
         let Ok(summary) = leadership.summary() else {
             return Ok(());
         };
@@ -78,8 +78,7 @@ impl ReplicaTask {
         }
 
         let permit = self.replica.services.manifests.acquire().await;
-
-        // An operator may have replaced it, to have the records of a missing object uploaded again.
+        // An operator may have replaced the manifest, to have the records of a missing object uploaded again.
         let copies = self.copies(&self.read_claimed(leadership).await?.0, end);
         drop(permit);
 
@@ -237,11 +236,8 @@ impl ReplicaTask {
     async fn verify(&self, segment: &RemoteSegment) -> Result<(), TieringError> {
         let remote = self.replica.remote()?;
         let index = remote.index(segment).await?;
-        if !remote
-            .objects_of(segment.id)
-            .await?
-            .are_as_many_as_in(&index)
-        {
+        let objects = remote.objects_of(segment.id).await?;
+        if !objects.are_as_many_as_in(&index) {
             return Err(TieringError::Missing(remote.segment_folder(segment.id)));
         }
 

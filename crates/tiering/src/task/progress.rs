@@ -11,34 +11,35 @@ use crate::reader::KnownData;
 use crate::status::RemoteSummary;
 use crate::tails::Tail;
 
-/// Beyond this, every other sample goes, and ages come out higher.
+/// The most samples that are kept. Beyond this, every other sample goes, and ages come out higher.
 const SAMPLES_MAX: usize = 64;
 
-/// The records behind the end of the manifest that this leader has uploaded as tails.
+/// The records after the end of the manifest that this leader has uploaded as tails.
 #[derive(Clone, Copy, Debug)]
 struct UploadedTails {
     end: Offset,
-    /// A time before which the oldest of them was not appended, in milliseconds since 1970.
+    /// A time before which the oldest of these records was not appended, in milliseconds since 1970.
     since_ms: i64,
 }
 
 /// What the task of a replica shows to others.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
-    /// The epoch in which the replica led when the rest was true.
+    /// The epoch in which the replica led when the other fields were true.
     pub(crate) epoch: Option<LeaderEpoch>,
     pub(crate) remote: Option<RemoteSummary>,
     /// The number and the size of the segments that wait for their deletion.
     pub(crate) delete_lag: (usize, u64),
     pub(crate) problem: Option<TieringError>,
-    /// What the last listing has missed, or why an object could not be deleted. Both outlast a round.
+    /// What the last listing has missed. It outlasts a round.
     pub(crate) missing: Option<TieringError>,
+    /// Why an object could not be deleted. It outlasts a round.
     pub(crate) deletion_problem: Option<TieringError>,
     pub(super) missing_copy: Option<MissingCopy>,
     pub(crate) next_data: KnownData,
-    /// Whether its next records are left to the broker's upload of tails.
+    /// Whether the partition's next records are left to the broker's upload of tails.
     pub(crate) may_share: bool,
-    /// Whether that upload has found these records unreadable, or with a gap.
+    /// Whether the upload of tails has found the next records unreadable, or with a gap.
     pub(super) has_unfit_tail: bool,
     tails: Option<UploadedTails>,
     /// The offset from which on compaction waits for the backup, while that makes progress.
@@ -101,7 +102,7 @@ impl Progress {
         }
     }
 
-    /// Lets the records behind the end of the manifest count as not uploaded.
+    /// Lets the records after the end of the manifest count as not uploaded.
     pub(crate) fn forget_tails(&mut self) {
         if let Some((tails, remote)) = self.tails.take().zip(self.remote.as_ref())
             && self
@@ -121,12 +122,13 @@ impl Progress {
 
     pub(super) fn note_log_end(&mut self, end: Offset, now_ms: i64) {
         // If the clock was set back, records would not age until it had caught up.
-        self.samples
-            .iter_mut()
-            .for_each(|(_, at_ms)| *at_ms = now_ms.min(*at_ms));
-        self.tails
-            .iter_mut()
-            .for_each(|tails| tails.since_ms = now_ms.min(tails.since_ms));
+        for (_, at_ms) in &mut self.samples {
+            *at_ms = now_ms.min(*at_ms);
+        }
+        if let Some(tails) = &mut self.tails {
+            tails.since_ms = now_ms.min(tails.since_ms);
+        }
+
         self.samples.pop_back_if(|(last, _)| *last >= end);
 
         let uploaded_end = self.uploaded_end().unwrap_or(Offset(0));

@@ -12,7 +12,7 @@ use futures_util::{FutureExt, StreamExt, stream};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
 
-use super::{RESTORING_PAUSE_MAX, ReplicaTask};
+use super::{RESTORING_DELAY_MAX, ReplicaTask};
 use crate::encoding::checksum;
 use crate::error::TieringError;
 use crate::manifest::{LocalLog, Manifest, RemoteSegment, SegmentId};
@@ -21,7 +21,7 @@ use crate::status::RemoteCount;
 use crate::store::retrying;
 use crate::tails::{LogEnd, Tail, batches_in, continuation};
 
-/// So many chunks of a backup are downloaded at a time.
+/// The number of chunks of a backup that are downloaded at a time.
 const CHUNKS_IN_FLIGHT: usize = 4;
 
 /// The time in which a replica waits for the bucket before it leads.
@@ -95,8 +95,8 @@ impl ReplicaTask {
             .is_some_and(|limit| wait.since.elapsed() >= limit)
     }
 
-    /// Whether it has, and this log can lead as it is. A half-filled one may have deleted keys, and an empty one would
-    /// hide all remote records. But an empty compacted log may merely have been restarted.
+    /// Whether the time limit has passed, and this log can lead as it is. A half-filled log may have deleted keys, and
+    /// an empty one would hide all remote records. But an empty compacted log may merely have been restarted.
     fn may_give_up(&self, wait: &Wait) -> bool {
         let reader = self.partition.reader();
         let expects_records = self.partition.config().remote_storage_enable || self.is_restored();
@@ -116,24 +116,25 @@ impl ReplicaTask {
 
         let slow = || {
             BucketError::Unavailable(format!(
-                "the bucket takes more than {RESTORING_PAUSE_MAX:?}"
+                "the bucket takes more than {RESTORING_DELAY_MAX:?}"
             ))
             .into()
         };
 
-        timeout(RESTORING_PAUSE_MAX, request)
+        timeout(RESTORING_DELAY_MAX, request)
             .await
             .unwrap_or_else(|_| Err(slow()))
     }
 
-    /// Older disks and a copy that has won look the same. Leaving the records out would lose them in the first case.
+    /// Warns if the log has continued after records under a foreign token. Older disks and a copy that has won look the
+    /// same. Leaving the records out would lose them in the first case.
     async fn warn_of_foreign_token(&self, first_offset: Offset) {
         let Ok(remote) = self.replica.remote() else {
             return;
         };
 
         if let Ok(Ok(Some(TieringError::ForeignToken(_)))) =
-            timeout(RESTORING_PAUSE_MAX, remote.store.check_token()).await
+            timeout(RESTORING_DELAY_MAX, remote.store.check_token()).await
         {
             tracing::warn!(
                 topic_partition = %self.partition.topic_partition(),
@@ -182,7 +183,7 @@ impl ReplicaTask {
         self.continue_after_segments(wait, state).await
     }
 
-    /// The caller holds a permit for it.
+    /// Reads the manifest, which is empty if the partition has no objects. The caller holds a permit for it.
     async fn read_manifest(&self, epoch: LeaderEpoch) -> Result<Manifest, TieringError> {
         let remote = self.replica.remote()?;
         let manifest = match remote.manifest().await? {
@@ -221,9 +222,11 @@ impl ReplicaTask {
 
         // The segments count even if the tails cannot be read.
         let tails = self.limit(wait, self.tails_after(end, wait.epoch)).await;
-        let is_filled_anew =
+        let is_refilled =
             reader.is_unconfirmed() && tails.as_ref().is_ok_and(|tails| !tails.is_empty());
-        if let Some(state) = state.filter(|state| state.offset > own_end.offset || is_filled_anew) {
+        if let Some(state) = state
+            && (state.offset > own_end.offset || is_refilled)
+        {
             self.restart(wait.epoch, RestoredStart::AfterRemote(state))
                 .await?;
         }
@@ -382,12 +385,12 @@ impl ReplicaTask {
         let reader = self.partition.reader();
         let offset = reader.log_end_offset();
         let has_records = reader.log_start_offset() < offset;
-        LogEnd {
-            offset,
-            epoch: reader
-                .leader_epoch_at(offset.plus(-1))
-                .filter(|_| has_records),
-        }
+        let epoch = if has_records {
+            reader.leader_epoch_at(offset.plus(-1))
+        } else {
+            None
+        };
+        LogEnd { offset, epoch }
     }
 
     async fn restart(&self, epoch: LeaderEpoch, start: RestoredStart) -> Result<(), TieringError> {

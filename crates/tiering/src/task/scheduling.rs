@@ -17,8 +17,8 @@ use crate::services::Duty;
 use crate::status::{RemoteCount, RemoteSummary};
 use crate::tails::{TAIL_BYTES_MAX, tail_lifetime};
 
-/// Each attempt with a damaged segment uploads its first part in vain.
-const UNREADABLE_PAUSE: Duration = Duration::from_mins(1);
+/// The delay before a damaged segment is tried again. Each attempt uploads its first part in vain.
+const UNREADABLE_DELAY: Duration = Duration::from_mins(1);
 
 /// An upload that could not read its segment.
 pub(super) struct UnreadableSegment {
@@ -55,10 +55,10 @@ impl ReplicaTask {
             None => {
                 if is_due && leadership.cut.is_none() {
                     self.note_log_end();
-                    leadership.cut = Some(
-                        self.on_disk(|partition| partition.change_log(|log| Ok(log.cut())))
-                            .await?,
-                    );
+                    let cut = self
+                        .on_disk(|partition| partition.change_log(|log| Ok(log.cut())))
+                        .await?;
+                    leadership.cut = Some(cut);
                 }
 
                 leadership
@@ -74,17 +74,13 @@ impl ReplicaTask {
     /// Takes the age of records from before this leadership from their timestamps.
     async fn date_inherited_records(&self, next: Offset) -> Result<(), TieringError> {
         let log_end = self.partition.reader().log_end_offset();
-        if self
-            .replica
-            .progress
-            .lock()
-            .pending_age(log_end, self.now_ms())
-            .is_none()
-        {
+        let progress = &self.replica.progress;
+        let pending_age = progress.lock().pending_age(log_end, self.now_ms());
+        if pending_age.is_none() {
             let timestamp = self
                 .on_disk(move |partition| Ok(partition.reader().timestamp_at(next)))
                 .await?;
-            self.replica.progress.lock().note_inherited(next, timestamp);
+            progress.lock().note_inherited(next, timestamp);
         }
 
         Ok(())
@@ -95,9 +91,13 @@ impl ReplicaTask {
         let services = &self.replica.services;
         let reader = self.partition.reader();
         let has_copy_lag = duty == Duty::Tiering && self.partition.config().delays_remote_copy();
-        let age_max = services.config().copy_max_age.filter(|_| !has_copy_lag);
+        let age_max = if has_copy_lag {
+            None
+        } else {
+            services.config().copy_max_age
+        };
 
-        // The tails of a former backup must not pass for a new one, so each begins with a segment.
+        // The tails of a former backup must not be mistaken for a new one, so each backup begins with a segment.
         let can_be_continued =
             summary.is_restorable && (duty == Duty::Tiering || summary.is_backup);
         let is_small = reader.local_tail(summary.offsets.end).size_bytes < TAIL_BYTES_MAX;
@@ -123,7 +123,7 @@ impl ReplicaTask {
     ) -> Result<UploadedSegment, TieringError> {
         let offset = part.offsets.start;
         let is_recent =
-            |it: &&UnreadableSegment| it.offset == offset && it.at.elapsed() < UNREADABLE_PAUSE;
+            |it: &&UnreadableSegment| it.offset == offset && it.at.elapsed() < UNREADABLE_DELAY;
         if let Some(unreadable) = leadership.unreadable.as_ref().filter(is_recent) {
             return Err(unreadable.error.clone());
         }

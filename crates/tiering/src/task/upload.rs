@@ -16,15 +16,15 @@ use crate::segment_index::{ChunkEntry, SegmentIndex};
 use crate::status::RemoteCount;
 use crate::tails::{TAIL_BYTES_MAX, Tail};
 
-/// A reader downloads a whole chunk before it gets its first record, and stores charge for each request.
+/// The size of a chunk. A reader downloads a whole one before it gets its first record, and stores charge per request.
 pub(super) const CHUNK_BYTES: usize = 4 << 20;
-/// So many chunks of one segment are under way at a time.
+/// The number of chunks of one segment that are under way at a time.
 const CHUNKS_IN_FLIGHT: usize = 8;
 
 /// A segment whose objects exist, and which no manifest lists yet.
 pub(super) struct UploadedSegment {
     pub(super) segment: RemoteSegment,
-    /// Whether any of its offsets lacks its record.
+    /// Whether any offset of the segment lacks its record.
     pub(super) has_gap: bool,
 }
 
@@ -139,6 +139,7 @@ impl ReplicaTask {
             leader_epoch,
             attempt,
         };
+
         let read = stream::try_unfold(offsets.start, |offset| async move {
             if offset >= part.offsets.end {
                 return Ok(None);
@@ -152,7 +153,7 @@ impl ReplicaTask {
             let next = chunk.entry.offsets.end;
 
             let upload = async move {
-                // All of it, so that its memory counts until the upload has ended.
+                // Moves the whole chunk here, so that its memory counts until the upload has ended.
                 let chunk = chunk;
                 remote
                     .store
@@ -176,12 +177,8 @@ impl ReplicaTask {
         let chunks: Vec<ChunkEntry> = uploaded.into_iter().map(|(entry, _)| entry).collect();
         let stored_bytes = chunks.iter().map(|chunk| chunk.size_bytes).sum();
 
-        let newest_ms = match chunks
-            .iter()
-            .map(|chunk| chunk.max_timestamp)
-            .max()
-            .filter(|it| *it >= 0)
-        {
+        let max_timestamp = chunks.iter().map(|chunk| chunk.max_timestamp).max();
+        let newest_ms = match max_timestamp.filter(|it| *it >= 0) {
             Some(timestamp) => timestamp,
             None => self.read(part, SegmentPart::newest_ms).await?,
         };
@@ -219,15 +216,16 @@ impl ReplicaTask {
         let leader_epoch = self.partition.leader_epoch()?;
         let start = {
             let progress = self.replica.progress.lock();
-            progress
-                .uploaded_end()
-                .filter(|_| progress.may_share && progress.epoch == Some(leader_epoch))?
+            if !progress.may_share || progress.epoch != Some(leader_epoch) {
+                return None;
+            }
+            progress.uploaded_end()?
         };
 
         let offsets = start..self.partition.high_watermark();
         let last_stable_offset = self.partition.last_stable_offset().min(offsets.end);
 
-        // The next round of its task deals with a burst, and with records that were deleted.
+        // The next round of the replica's task deals with a burst, and with records that were deleted.
         let is_large = reader.local_tail(start).size_bytes >= TAIL_BYTES_MAX;
         if offsets.is_empty() || is_large || start < reader.local_log_start_offset() {
             return None;
@@ -250,7 +248,7 @@ impl ReplicaTask {
         self.partition.check_leadership(Some(leader_epoch)).ok()?;
 
         if !is_fit {
-            // Its own upload reports an error, and copes with a gap.
+            // The partition's own upload reports an error, and copes with a gap.
             self.replica.progress.lock().has_unfit_tail = true;
         }
 
