@@ -46,21 +46,21 @@ const BROKERS_AT_ONCE: usize = 8;
 /// The cluster that would be the destination.
 #[derive(Debug)]
 pub struct CheckOptions {
-    /// Its id.
+    /// The id of this cluster.
     pub cluster_id: String,
     /// The effective configuration of this broker.
     pub config: Arc<ServerConfig>,
-    /// Its metadata.
+    /// The metadata of this cluster.
     pub image: Arc<Image>,
     /// Opens streams to the source.
     pub network: Arc<dyn Connect>,
-    /// Encrypts them, and logs in.
+    /// Encrypts the streams, and logs in.
     pub security: Arc<dyn SourceSecurity>,
     /// Runs the connections.
     pub environment: Environment,
 }
 
-/// Answers within the timeout of the request. Invalid settings give an error code, and everything else findings.
+/// Handles CheckMirror within the request's timeout. Invalid settings give an error code, and all else findings.
 pub async fn check_mirror(request: CheckMirrorRequest, here: CheckOptions) -> CheckMirrorResponse {
     let refusal = |code: ErrorCode, message: &str| CheckMirrorResponse {
         error_code: code.code(),
@@ -89,6 +89,7 @@ pub async fn check_mirror(request: CheckMirrorRequest, here: CheckOptions) -> Ch
         Ok(config) => config,
         Err(error) => return refusal(ErrorCode::InvalidConfig, &error.to_string()),
     };
+
     let source = SourceCluster::new(SourceOptions {
         cluster_id: here
             .image
@@ -103,8 +104,8 @@ pub async fn check_mirror(request: CheckMirrorRequest, here: CheckOptions) -> Ch
         memory_budget: here.config.memory_budget(),
     });
 
-    let report =
-        Report::new(Duration::from_millis(timeout_ms.unsigned_abs().into()).min(TIMEOUT_MAX));
+    let timeout = Duration::from_millis(timeout_ms.unsigned_abs().into());
+    let report = Report::new(timeout.min(TIMEOUT_MAX));
     let check = Check {
         name,
         is_reversal,
@@ -161,11 +162,8 @@ impl Check {
         }
 
         let brokers = here.image.brokers().count();
-        if source
-            .config()
-            .replication_factor
-            .is_some_and(|factor| usize::from(factor.unsigned_abs()) > brokers)
-        {
+        let factor = source.config().replication_factor;
+        if factor.is_some_and(|factor| usize::from(factor.unsigned_abs()) > brokers) {
             report.add(
                 Error,
                 format!(
@@ -226,7 +224,6 @@ impl Check {
                 .iter()
                 .any(|api| api.api_key == key.code())
         };
-
         if let Some(key) = REQUIRED_APIS.iter().find(|key| !offers(key)) {
             return Err(format!(
                 "it lacks the API {key:?}, so only a tool such as MirrorMaker 2 can copy it"
@@ -286,7 +283,7 @@ impl Check {
             report::require_success(mirrors.error_code)?;
 
             let judged = reversal::judge(&target(), &mirrors.topics, topics);
-            // Their names are taken here, as they have to be.
+            // The names of reversed topics are taken here, as they have to be.
             others.topics.retain(|topic| {
                 topic
                     .name
@@ -342,10 +339,9 @@ impl Check {
             report.add(Error, "None of the selected topics can be mirrored.");
         }
 
-        preview
-            .findings
-            .into_iter()
-            .for_each(|finding| report.add(finding.severity, finding.message));
+        for finding in preview.findings {
+            report.add(finding.severity, finding.message);
+        }
 
         report
             .step(
@@ -366,7 +362,7 @@ fn is_dohle(versions: &ApiVersionsResponse) -> bool {
         .any(|api| ApiKey::from_code(api.api_key).is_some_and(|key| key.is_own()))
 }
 
-/// Brokers do not tell their release, but each of these brought a version of an API.
+/// Names the source's product and release. Brokers do not report their release, but each brought a version of an API.
 fn product(versions: &ApiVersionsResponse) -> String {
     const RELEASES: [(ApiKey, i16, &str); 12] = [
         (ApiKey::ApiVersions, 5, "4.4 or later"),

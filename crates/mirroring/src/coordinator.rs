@@ -51,15 +51,15 @@ pub(crate) struct Coordinator {
     newest_ends: ArcSwapOption<SourceEnds>,
     known_groups: Arc<Mutex<KnownGroups>>,
     changes: Arc<Mutex<SourceChanges>>,
-    /// Locked during a commit of offsets.
+    /// What earlier commits of offsets have done. It is locked during a commit.
     history: Arc<tokio::sync::Mutex<CommitHistory>>,
-    /// Locked while the metadata is copied.
+    /// A lock that is held while the metadata is copied.
     metadata_round: tokio::sync::Mutex<()>,
     new_partitions: Notify,
 }
 
 impl Coordinator {
-    /// It knows the groups of its `predecessor` on this broker, so that it notices their deletion.
+    /// Creates a coordinator. It knows the groups of its `predecessor` on this broker, to notice their deletion.
     pub(crate) fn new(
         local: Arc<LocalMirror>,
         source: Arc<SourceCluster>,
@@ -74,16 +74,16 @@ impl Coordinator {
         };
 
         let (known_groups, changes, history) = predecessor.map(inherit).unwrap_or_default();
-        let (newest_ends, metadata_round, new_partitions) = Default::default();
+
         Arc::new(Self {
             local,
             source,
-            newest_ends,
+            newest_ends: ArcSwapOption::default(),
             known_groups,
             changes,
             history,
-            metadata_round,
-            new_partitions,
+            metadata_round: tokio::sync::Mutex::default(),
+            new_partitions: Notify::new(),
         })
     }
 
@@ -112,7 +112,7 @@ impl Coordinator {
 
             let is_error =
                 |finding: &DescribedFinding| finding.severity == MirrorSeverity::Error.code();
-            let pause = match self.copy_metadata_once().await {
+            let delay = match self.copy_metadata_once().await {
                 Ok(findings) if !findings.iter().any(is_error) => {
                     backoff.reset();
                     interval
@@ -122,11 +122,11 @@ impl Coordinator {
                 Err(_) => backoff.next_pause().min(RETRY_INTERVAL),
             };
 
-            let _ = timeout(pause, self.new_partitions.notified()).await;
+            let _ = timeout(delay, self.new_partitions.notified()).await;
         }
     }
 
-    /// Returns what was left out.
+    /// Runs one round of copying the metadata, and returns what was left out.
     async fn copy_metadata_once(&self) -> Result<Vec<DescribedFinding>, SyncError> {
         let _round = self.metadata_round.lock().await;
 
@@ -163,7 +163,6 @@ impl Coordinator {
         };
 
         let mut status = self.local.status.lock();
-
         match outcome {
             Ok(report) => {
                 let findings: Vec<_> = report.findings.into_iter().map(describe).collect();
@@ -208,12 +207,11 @@ impl Coordinator {
 
         let ends = read?;
         let earlier = self.newest_ends.load_full();
-        if !ends.incomplete_topics().is_subset(
-            &earlier
-                .as_ref()
-                .map(|it| it.incomplete_topics())
-                .unwrap_or_default(),
-        ) {
+        let known = earlier.as_ref().map(|it| it.incomplete_topics());
+        if !ends
+            .incomplete_topics()
+            .is_subset(&known.unwrap_or_default())
+        {
             self.new_partitions.notify_one();
         }
 

@@ -33,7 +33,7 @@ use self::progress::Progress;
 use crate::destination::Destination;
 use crate::source::SourceCluster;
 
-/// So many failures share a request to the controller.
+/// The number of failures that share a request to the controller.
 const FAILURES_AT_ONCE: usize = 500;
 
 /// What a [`RecordCopier`] needs.
@@ -72,7 +72,7 @@ struct Shared {
     fetches_bytes: Option<usize>,
     lane_count: AtomicUsize,
     rate: RateLimit,
-    /// Only the assigning task changes it.
+    /// The partitions that this broker leads. Only the assigning task changes them.
     led: Mutex<BTreeMap<PartitionKey, Arc<LedPartition>>>,
     /// When the reading of the last copied offsets began.
     offsets_read_at: Mutex<Option<Instant>>,
@@ -141,7 +141,7 @@ impl RecordCopier {
         }
     }
 
-    /// To be called when the metadata, or the partitions of this broker, have changed.
+    /// Assigns the partitions again. To be called when the metadata, or the partitions of this broker, have changed.
     pub fn wake(&self) {
         self.shared.needs_assigning.notify_one();
     }
@@ -158,7 +158,7 @@ impl RecordCopier {
         *self.shared.offsets_read_at.lock() = Some(read_at);
     }
 
-    /// `None` unless this broker leads the partition.
+    /// The status of a partition. `None` unless this broker leads it.
     #[must_use]
     pub fn status(&self, key: PartitionKey) -> Option<PartitionStatus> {
         let led = self.shared.led.lock().get(&key).cloned()?;
@@ -167,7 +167,7 @@ impl RecordCopier {
     }
 }
 
-/// A report may get lost: the lane then finds the failure again.
+/// Reports failed partitions to the controller. A report may get lost: the lane then finds the failure again.
 async fn report_failures(shared: Arc<Shared>, destination: Arc<dyn Destination>) {
     loop {
         shared.has_failures.notified().await;

@@ -12,7 +12,7 @@ use dohle_protocol::messages::{
 };
 use futures_util::future::BoxFuture;
 
-/// Tells whether the topic with a name takes copied offsets at this moment.
+/// Returns whether the topic with a name takes copied offsets at this moment.
 pub type CopyFence = Box<dyn Fn(&str) -> bool + Send + Sync>;
 
 /// Why a request to this cluster has no result.
@@ -21,9 +21,9 @@ pub enum DestinationError {
     /// The node has answered with an error, and has changed nothing.
     #[error("{message}")]
     Refused {
-        /// Its error.
+        /// The node's error code.
         code: ErrorCode,
-        /// Its explanation, or the name of the error.
+        /// The node's explanation, or the name of the error.
         message: String,
     },
     /// There is no answer, or one that leaves the outcome open. The change may have been made.

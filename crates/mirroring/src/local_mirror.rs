@@ -45,7 +45,7 @@ impl LocalBroker {
         self.replicas.node_id()
     }
 
-    /// `None` unless this broker leads the partition.
+    /// The progress of a partition. `None` unless this broker leads it.
     pub(crate) fn progress(&self, (topic, index): PartitionKey) -> Option<MirrorProgress> {
         self.replicas
             .topic_by_id(topic)?
@@ -73,13 +73,13 @@ impl LocalBroker {
 pub(crate) struct LocalMirror {
     pub(crate) name: String,
     pub(crate) broker: Arc<LocalBroker>,
-    /// Only means something while this broker is the coordinator.
+    /// The coordinator's status, which only means something while this broker is the coordinator.
     pub(crate) status: Mutex<Status>,
     copier: Mutex<Option<RecordCopier>>,
     /// The coordinator's epoch and number of the newest copy of offsets. A request that the coordinator has given up
     /// may arrive after a later one.
     newest_copy: Mutex<(i64, i64)>,
-    /// Shared by the copies of offsets that are under way, so that a stop can wait for them.
+    /// A lock that the copies of offsets share while they are under way, so that a stop can wait for them.
     copies: RwLock<()>,
     /// The offset of the metadata with the last truncation. A copy that was decided before may lie beyond the records.
     truncated_at: AtomicI64,
@@ -87,15 +87,14 @@ pub(crate) struct LocalMirror {
 
 impl LocalMirror {
     pub(crate) fn new(name: String, broker: Arc<LocalBroker>) -> Self {
-        let (copier, newest_copy, copies, truncated_at) = Default::default();
         Self {
             name,
             broker,
             status: Mutex::new(Status::new()),
-            copier,
-            newest_copy,
-            copies,
-            truncated_at,
+            copier: Mutex::default(),
+            newest_copy: Mutex::default(),
+            copies: RwLock::default(),
+            truncated_at: AtomicI64::default(),
         }
     }
 
@@ -243,6 +242,7 @@ impl LocalMirror {
         };
 
         if request.topics.iter().copied().any(is_stopping) {
+            // Waits for the copies of offsets that are under way.
             drop(self.copies.write().await);
         }
 
@@ -303,13 +303,8 @@ pub(crate) fn find_topic<'a>(
     name: &str,
 ) -> Option<(&'a TopicImage, &'a MirrorTopic)> {
     let topic = image.topic(name)?;
-    Some((
-        topic,
-        image
-            .mirrors()
-            .topic(topic.id)
-            .filter(|mirrored| mirrored.mirror_name == mirror)?,
-    ))
+    let mirrored = image.mirrors().topic(topic.id)?;
+    (mirrored.mirror_name == mirror).then_some((topic, mirrored))
 }
 
 fn takes_new_topics(image: &Image, mirror: &str) -> bool {
@@ -319,7 +314,7 @@ fn takes_new_topics(image: &Image, mirror: &str) -> bool {
         .is_some_and(|mirror| mirror.state == MirrorState::Mirroring)
 }
 
-/// No two registrations have the same epoch, so it also names the broker.
+/// The broker epoch of the coordinator. No two registrations have the same epoch, so it also names the broker.
 fn coordinator_epoch(image: &Image) -> Option<i64> {
     Some(image.broker(image.mirror_coordinator()?)?.epoch.0)
 }

@@ -52,7 +52,7 @@ pub struct MirrorManagerOptions {
     pub destination: Arc<dyn Destination>,
     /// Opens connections to sources.
     pub network: Arc<dyn Connect>,
-    /// Encrypts them, and logs in.
+    /// Encrypts the connections, and logs in.
     pub security: Arc<dyn SourceSecurity>,
 }
 
@@ -61,17 +61,17 @@ pub struct MirrorManager {
     broker: Arc<LocalBroker>,
     network: Arc<dyn Connect>,
     security: Arc<dyn SourceSecurity>,
-    /// `None` once the broker shuts down.
+    /// The mirrors by name, or `None` once the broker shuts down.
     running: Mutex<Option<BTreeMap<String, RunningMirror>>>,
 }
 
 struct RunningMirror {
     definition: MirrorImage,
     local: Arc<LocalMirror>,
-    /// An error if the controller has accepted settings that this release does not know.
+    /// The source, or an error if the controller has accepted settings that this release does not know.
     source: Result<Arc<SourceCluster>, SourceError>,
     coordinator: Option<Arc<Coordinator>>,
-    /// Empty unless this broker is the coordinator.
+    /// The coordinator's tasks. The set is empty unless this broker is the coordinator.
     tasks: JoinSet<()>,
 }
 
@@ -122,7 +122,7 @@ impl MirrorManager {
         Arc::new(manager)
     }
 
-    /// To be called after each published change, and without one when logs were opened late.
+    /// Follows the metadata. To be called after each published change, and without one when logs were opened late.
     pub fn follow(&self, delta: Option<&Delta>) {
         let image = self.broker.image.load();
         let mut running = self.running.lock();
@@ -220,26 +220,27 @@ impl MirrorManager {
         request: CutOverMirrorRequest,
         called_off: impl Future<Output = ()>,
     ) -> CutOverMirrorResponse {
-        match self.inspect(&request.name, |mirror| {
+        let found = self.inspect(&request.name, |mirror| {
             (mirror.coordinator.clone(), mirror.source.clone())
-        }) {
-            Some((Some(coordinator), _)) => coordinator.cut_over(&request, called_off).await,
-            Some((None, Err(problem))) => {
-                cut_over::refusal(ErrorCode::InvalidConfig, problem.to_string())
-            }
-            None if self
-                .broker
+        });
+        let exists = || {
+            self.broker
                 .image
                 .load()
                 .mirrors()
                 .get(&request.name)
-                .is_none() =>
-            {
-                cut_over::refusal(
-                    ErrorCode::ResourceNotFound,
-                    "There is no mirror of this name.".to_owned(),
-                )
+                .is_some()
+        };
+
+        match found {
+            Some((Some(coordinator), _)) => coordinator.cut_over(&request, called_off).await,
+            Some((None, Err(problem))) => {
+                cut_over::refusal(ErrorCode::InvalidConfig, problem.to_string())
             }
+            None if !exists() => cut_over::refusal(
+                ErrorCode::ResourceNotFound,
+                "There is no mirror of this name.".to_owned(),
+            ),
             _ => cut_over::refusal(
                 ErrorCode::NotCoordinator,
                 "Another broker coordinates the mirror.".to_owned(),
@@ -278,7 +279,7 @@ impl MirrorManager {
 }
 
 impl RunningMirror {
-    /// Starts the coordinator's tasks anew, so that each of them acts at once.
+    /// Starts the coordinator's tasks again, so that each of them acts at once.
     fn coordinate(&mut self) {
         if self.tasks.is_empty() {
             tracing::info!(mirror = self.definition.name, "coordinating a mirror");
@@ -304,7 +305,7 @@ impl RunningMirror {
 }
 
 impl Drop for RunningMirror {
-    /// Requests that are under way keep the [`LocalMirror`] alive.
+    /// Ends the copying, because requests that are under way keep the [`LocalMirror`] alive.
     fn drop(&mut self) {
         self.local.copy_from(None);
     }

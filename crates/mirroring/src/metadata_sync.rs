@@ -127,7 +127,7 @@ pub(crate) async fn preview_metadata(
 /// The differences between the clusters.
 #[derive(Default)]
 struct Plan {
-    /// `None` if the ACLs of the source are unknown.
+    /// The changes of ACLs. `None` if the ACLs of the source are unknown.
     acls: Option<AclChanges>,
     topics: Vec<CopiedTopic>,
     /// Quotas, and settings of groups.
@@ -267,29 +267,26 @@ impl<'a> Round<'a> {
             Some(changes) => self.send_acls(destination, changes).await?,
             None => Stored::Partly,
         };
+
         let may_create = acls == Stored::Fully || self.target.config.authorizer().is_none();
         let topics = plan
             .topics
             .into_iter()
             .filter(|topic| may_create || !topic.topic_id.is_zero())
             .collect();
-
         for topics in topics::batches(topics) {
-            self.send(
-                destination,
-                UpdateMirrorRequest {
-                    topics,
-                    ..Default::default()
-                },
-            )
-            .await?;
+            let request = UpdateMirrorRequest {
+                topics,
+                ..Default::default()
+            };
+            self.send(destination, request).await?;
         }
 
         self.send_copies(destination, &plan.copies).await.map(drop)
     }
 
-    /// Keeps a denied client denied at every step. They count as fully stored if new topics are as protected as at the
-    /// source.
+    /// Sends the changes of ACLs in an order that keeps a denied client denied at every step. They count as fully
+    /// stored if new topics are as protected as at the source.
     async fn send_acls(
         &mut self,
         destination: &dyn Destination,

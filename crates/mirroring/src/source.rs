@@ -54,13 +54,13 @@ const RECONNECT_BACKOFF: Duration = Duration::from_millis(100);
 pub struct SourceOptions {
     /// The name of the mirror.
     pub name: String,
-    /// Its settings.
+    /// The settings of the mirror.
     pub config: MirrorConfig,
     /// The id that the source must have. Without one, the first connection decides.
     pub cluster_id: Option<String>,
     /// Opens streams.
     pub network: Arc<dyn Connect>,
-    /// Encrypts them, and logs in.
+    /// Encrypts the streams, and logs in.
     pub security: Arc<dyn SourceSecurity>,
     /// Runs the connections.
     pub environment: Environment,
@@ -76,16 +76,16 @@ type Slot = tokio::sync::Mutex<Option<(Result<SourceConnection, SourceError>, In
 pub struct SourceCluster {
     dialer: Dialer,
     addresses: Mutex<BTreeMap<BrokerId, Address>>,
-    /// `None` stands for any broker.
+    /// The shared connections, by broker. `None` stands for any broker.
     shared: Mutex<BTreeMap<Option<BrokerId>, Arc<Slot>>>,
     /// The number of searches for any broker, each of which begins with another one.
     searches: AtomicUsize,
-    /// The same for the requests to a second broker.
+    /// The number of requests to a second broker, each of which goes to another one.
     second_views: AtomicUsize,
 }
 
 impl SourceCluster {
-    /// Neither connects nor reads a file.
+    /// Creates a source. This neither connects nor reads a file.
     #[must_use]
     pub fn new(options: SourceOptions) -> Self {
         Self {
@@ -123,12 +123,15 @@ impl SourceCluster {
         let request = metadata_request(topics);
         let first = self.shared(None, self.connect_to_any()).await?;
         let mut metadata = first.request(&request).await?;
-        let leave = || drop(self.shared.lock().remove(&None));
 
+        let leave = || {
+            self.shared.lock().remove(&None);
+        };
         let listed = self
             .dialer
             .check_metadata(&metadata, first.address())
             .inspect_err(|_| leave())?;
+
         let others = if metadata.topics.is_empty() {
             Vec::new()
         } else {
@@ -137,13 +140,8 @@ impl SourceCluster {
         let views = others
             .into_iter()
             .map(|other| timeout(SECOND_VIEW_MAX, self.view_of(other, &request)));
-
-        for view in join_all(Vec::from_iter(views))
-            .await
-            .into_iter()
-            .flatten()
-            .flatten()
-        {
+        let views = join_all(Vec::from_iter(views)).await;
+        for view in views.into_iter().flatten().flatten() {
             if adopt_later_leaders(&mut metadata, view) {
                 leave();
             }
@@ -164,7 +162,7 @@ impl SourceCluster {
         Ok(metadata)
     }
 
-    /// Opens a connection that nobody else uses.
+    /// Opens a connection that is not shared.
     ///
     /// # Errors
     /// If the broker is not known or cannot be reached, refuses the login, or belongs to another cluster.
@@ -290,21 +288,21 @@ impl SourceCluster {
         Ok(metadata)
     }
 
-    /// Known brokers and bootstrap servers take turns, because either may all be gone.
+    /// The addresses to try. Known brokers and bootstrap servers take turns, because either may all be gone.
     fn candidates(&self) -> Vec<Address> {
         let search = self.searches.fetch_add(1, Ordering::Relaxed);
         let known = self.addresses.lock();
         let bootstrap = &self.config().bootstrap_servers;
         let mut candidates = Vec::new();
         for turn in 0..bootstrap.len().max(TRIED_BROKERS_MAX) {
-            let broker = known
-                .values()
-                .nth((search + turn) % known.len().max(1))
-                .filter(|_| turn < TRIED_BROKERS_MAX);
-            for address in broker
-                .into_iter()
-                .chain(bootstrap.get((search + turn) % bootstrap.len().max(1)))
-            {
+            let broker = if turn < TRIED_BROKERS_MAX {
+                known.values().nth((search + turn) % known.len().max(1))
+            } else {
+                None
+            };
+            let server = bootstrap.get((search + turn) % bootstrap.len().max(1));
+
+            for address in broker.into_iter().chain(server) {
                 if !candidates.contains(address) {
                     candidates.push(address.clone());
                 }

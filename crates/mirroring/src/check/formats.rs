@@ -1,4 +1,4 @@
-//! Looks for messages in the formats 0 and 1. They are the oldest of a partition, so its first batch tells.
+//! Looks for messages in the formats 0 and 1. They are the oldest of a partition, so its first batch shows them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -17,10 +17,10 @@ use super::report::{Report, StepError};
 use super::{BROKERS_AT_ONCE, Selection};
 use crate::source::{SourceCluster, SourceConnection, SourceError};
 
-/// The source may be in production, and has to read these batches from its disks.
+/// The most bytes that a check reads. The source may be in production, and has to read them from its disks.
 const READ_BYTES_MAX: usize = 128 * 1024 * 1024;
 const TIME_MAX: Duration = Duration::from_secs(10);
-/// A larger batch arrives only if it is the first of its response.
+/// The size that a fetch asks of each partition. A larger batch arrives only if it is the first of its response.
 const PARTITION_BYTES: i32 = 16 * 1024;
 pub(super) const PARTITIONS_PER_FETCH: usize = 64;
 /// The last version of Fetch with the names of topics.
@@ -30,7 +30,8 @@ const EARLIEST_TIMESTAMP: i64 = -2;
 /// The indexes of the partitions that a broker leads, by topic.
 pub(super) type LedPartitions<'a> = BTreeMap<&'a str, Vec<i32>>;
 
-/// The first partitions of all topics sort before their second ones, in case the time does not suffice for all.
+/// The log start offset of a partition. The first partitions of all topics sort before their second ones, in case the
+/// time does not suffice for all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct LogStart<'a> {
     pub(super) index: i32,
@@ -46,7 +47,7 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    /// Returns the partitions whose first batch did not fit into the response.
+    /// Counts the first batches in a response. Returns the partitions whose first batch did not fit into it.
     pub(super) fn count<'a>(
         &mut self,
         mut asked: Vec<LogStart<'a>>,
@@ -68,9 +69,9 @@ impl Tally {
             let is_seen = !records.is_empty() || found.high_watermark <= start.offset;
             self.read_bytes += records.len();
             self.seen += usize::from(is_seen);
-            self.old.extend(
-                old_message_size(records).map(|_| format!("{}-{}", start.topic, start.index)),
-            );
+            if old_message_size(records).is_some() {
+                self.old.push(format!("{}-{}", start.topic, start.index));
+            }
 
             !is_seen
         });
@@ -88,7 +89,6 @@ pub(super) async fn check(
     let mut count = 0;
     for (name, topic) in topics {
         count += topic.partitions.len();
-
         for partition in topic
             .partitions
             .iter()
@@ -115,10 +115,11 @@ pub(super) async fn check(
     let outcomes = timeout(TIME_MAX.min(report.time_left() / 2), reading)
         .await
         .unwrap_or_default();
+
     let Tally { seen, mut old, .. } = tally.into_inner();
     old.sort();
 
-    let remedy = "They will fail until `dohle mirror recover` continues behind these messages, which are not copied.";
+    let remedy = "They will fail until `dohle mirror recover` continues after these messages, which are not copied.";
     report.add_list(
         Warning,
         "These partitions begin with messages in the old format 0 or 1",
@@ -155,6 +156,7 @@ async fn read(
         let response = connection
             .request_at_most(FETCH_VERSION_MAX, &request)
             .await?;
+
         let unseen = tally.lock().count(asked, &response);
         if unseen.len() < request.topics.len() || response.throttle_time_ms > 0 {
             waiting.extend(unseen);

@@ -9,7 +9,7 @@ use crate::coordinator::groups::topics_of_groups;
 use crate::source::SourceCluster;
 
 const REGULAR: &str = "They are regular expressions for whole names, such as 'private-.*'.";
-/// Such groups belong to a tool that has run once.
+/// The prefix of the groups of the console consumer, which belong to a tool that has run once.
 const CONSOLE_GROUPS: &str = "console-consumer-";
 
 pub(super) fn check_topics(check: &Check, metadata: &MetadataResponse, topics: &Selection<'_>) {
@@ -70,7 +70,6 @@ pub(super) fn check_topics(check: &Check, metadata: &MetadataResponse, topics: &
         .to_string()
         .parse()
         .unwrap_or(1);
-
     let weak: Vec<_> = topics
         .keys()
         .filter(|name| replica_count(name).is_some_and(|count| count < usual))
@@ -86,7 +85,8 @@ pub(super) fn check_topics(check: &Check, metadata: &MetadataResponse, topics: &
     );
 }
 
-/// A group without offsets begins where `auto.offset.reset` says, which is usually the end.
+/// Warns of the excluded groups that read selected topics. A group without offsets begins where `auto.offset.reset`
+/// says, which is usually the end.
 pub(super) async fn check_groups(
     source: &SourceCluster,
     topics: &Selection<'_>,
@@ -99,6 +99,7 @@ pub(super) async fn check_groups(
             .ask(Some(broker), &ListGroupsRequest::default())
             .await?;
         require_success(listed.error_code)?;
+
         all.extend(listed.groups.iter().map(|group| group.group_id.clone()));
         listed.groups.retain(|it| {
             !source.config().includes_group(&it.group_id)
@@ -106,11 +107,9 @@ pub(super) async fn check_groups(
         });
 
         for (id, read) in topics_of_groups(source, broker, listed.groups).await? {
-            readers.extend(
-                read.iter()
-                    .any(|name| topics.contains_key(name.as_str()))
-                    .then_some(id),
-            );
+            if read.iter().any(|name| topics.contains_key(name.as_str())) {
+                readers.push(id);
+            }
         }
     }
 

@@ -14,7 +14,7 @@ use super::Check;
 use super::report::{StepError, require_success};
 use crate::source::SourceError;
 
-/// `principals` are those to which copied ACLs would grant something.
+/// Warns of the users without a login here. `principals` are those to which copied ACLs would grant something.
 pub(super) async fn check(check: &Check, principals: BTreeSet<String>) -> Result<(), StepError> {
     let Check {
         here,
@@ -43,13 +43,11 @@ pub(super) async fn check(check: &Check, principals: BTreeSet<String>) -> Result
         .filter(|user| *user != "*" && !logins.users.contains(*user))
         .collect();
 
-    let remedy = match logins.has_external_users {
-        true => {
-            "Create them before their clients move, unless they use certificates, OAuth or Kerberos."
-        }
-        false => "Create them before their clients move, because passwords cannot be copied.",
+    let remedy = if logins.has_external_users {
+        "Create them before their clients move, unless they use certificates, OAuth or Kerberos."
+    } else {
+        "Create them before their clients move, because passwords cannot be copied."
     };
-
     report.add_list(
         Warning,
         "These users of the source have no login here",

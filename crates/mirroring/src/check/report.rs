@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::SourceError;
 
 const FINDINGS_MAX: usize = 200;
-/// A finding names this many topics, groups or users, and counts the others.
+/// The number of topics, groups or users that a finding names. It counts the others.
 const NAMES_MAX: usize = 20;
 
 /// Why a step could not be completed, as the end of a sentence.
@@ -98,7 +98,7 @@ impl Report {
         None
     }
 
-    /// The worst come first.
+    /// Returns the findings, the worst first.
     pub(super) fn into_findings(self) -> Vec<CheckFinding> {
         let all = self.findings.into_inner().into_iter();
         let mut findings: Vec<_> = all

@@ -29,7 +29,7 @@ use crate::source::{SourceCluster, SourceConnection};
 
 const READ_COMMITTED: i8 = 1;
 
-/// A reason has whole sentences.
+/// Whether a topic can be reversed. The reason for a refusal consists of whole sentences.
 type Verdict = Result<ReversibleTopic, &'static str>;
 
 /// Judges the selected topics that the other cluster has copied from this one, unless they are deleted here or follow
@@ -56,18 +56,20 @@ pub(super) fn judge<'a>(
                 .map(|(_, partition)| partition.leader_epoch.0)
                 .collect();
 
-            (!follows).then(|| {
-                (
-                    copy.name.as_str(),
-                    judge_topic(own.id, &epochs, copy, there),
-                )
-            })
+            if follows {
+                return None;
+            }
+
+            Some((
+                copy.name.as_str(),
+                judge_topic(own.id, &epochs, copy, there),
+            ))
         });
 
     judged.collect()
 }
 
-/// `id` and `leader_epochs` are those of the topic in this cluster.
+/// Judges one topic. `id` and `leader_epochs` are those of the topic in this cluster.
 pub(super) fn judge_topic(
     id: TopicId,
     leader_epochs: &[i32],
@@ -80,13 +82,13 @@ pub(super) fn judge_topic(
 
     if copy.source_topic_id != id.0 || copy.topic_id != there.topic_id {
         return Err(
-            "The other cluster has mirrored another topic of this name. Delete it here to copy it anew.",
+            "The other cluster has mirrored another topic of this name. Delete it here to copy it again.",
         );
     }
 
     if leader_epochs.iter().any(|epoch| *epoch >= copy.base_epoch) {
         return Err(
-            "It has reached the leader epochs of the other cluster. Delete it here to copy it anew.",
+            "It has reached the leader epochs of the other cluster. Delete it here to copy it again.",
         );
     }
 
@@ -146,7 +148,7 @@ pub(super) async fn describe_partitions(
         let connection = source.connect(BrokerId(*leader)).await?;
         let starts = log_starts(&connection, led).await?;
         if starts.len() < led.values().map(Vec::len).sum() {
-            return Err(format!("broker {leader} does not tell where its logs begin").into());
+            return Err(format!("broker {leader} does not report where its logs begin").into());
         }
 
         for starts in starts.chunks(PARTITIONS_PER_FETCH) {
@@ -159,6 +161,7 @@ pub(super) async fn describe_partitions(
             let fetched = connection
                 .request_at_most(FETCH_VERSION_MAX, &request)
                 .await?;
+
             for (start, end) in starts.iter().zip(&ends) {
                 found
                     .entry(start.topic)
@@ -263,7 +266,8 @@ fn aborted_from(end: &LogStart<'_>, fetched: &FetchResponse) -> i64 {
         .unwrap_or(-1)
 }
 
-/// A reversed topic keeps the higher limits of retention, and takes no `cleanup.policy` that removes more.
+/// Warns of the topics whose retention differs between the clusters. A reversed topic keeps the higher limits of
+/// retention, and takes no `cleanup.policy` that removes more.
 pub(super) async fn compare_retention(
     check: &Check,
     reversible: &mut [ReversibleTopic],
@@ -332,7 +336,7 @@ pub(super) async fn compare_retention(
     );
 
     let remedy = "What they have already removed here is not fetched again. If you need it, save the records that only \
-                  this cluster has, and delete the topic here. The mirror then copies it anew.";
+                  this cluster has, and delete the topic here. The mirror then copies it again.";
     report.add_list(
         Warning,
         "These topics keep more records in the other cluster",

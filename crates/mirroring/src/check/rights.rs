@@ -60,10 +60,9 @@ pub(super) async fn check_topics(
         &denied,
         remedy,
     );
-
     report.add_list(
         Warning,
-        "The source does not tell the permissions on these topics",
+        "The source does not report the permissions on these topics",
         &unknown,
         "They need Read.",
     );
@@ -118,7 +117,8 @@ pub(super) async fn check_groups(
     Ok(count)
 }
 
-/// Describe on the cluster lists all groups, but reading their offsets needs Describe on each.
+/// The selected groups of a broker. Describe on the cluster lists all groups, but reading their offsets needs Describe
+/// on each.
 async fn groups_of(
     source: &SourceCluster,
     broker: BrokerId,
@@ -148,7 +148,6 @@ async fn groups_of(
         };
         let mut described = source.ask(Some(broker), &request).await?.groups;
         described.retain(|group| group.error_code == ErrorCode::GroupAuthorizationFailed.code());
-
         denied.extend(
             chunk
                 .iter()

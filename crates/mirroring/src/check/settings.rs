@@ -35,9 +35,9 @@ const NOTICED_SETTINGS: [&str; 8] = [
 const HOUR_MS: i64 = 3_600_000;
 /// The rate that a connection should reach: 50 MB/s.
 const WANTED_BYTES_PER_MS: u128 = 50_000;
-/// Shorter round trips are mostly the work of the broker.
+/// The round trip from which a source counts as distant. Shorter ones are mostly the work of the broker.
 const DISTANT_FROM: Duration = Duration::from_millis(5);
-/// About as much is in flight with the largest buffers that Linux allows by default.
+/// About how much is in flight with the largest buffers that Linux allows by default.
 const SYSTEM_WINDOW_BYTES: u128 = 2 << 20;
 
 pub(super) fn request(resource_type: i8, names: &[&str], keys: &[&str]) -> DescribeConfigsRequest {
@@ -62,7 +62,8 @@ pub(super) fn value<'a>(result: &'a DescribeConfigsResult, name: &str) -> Option
         .as_deref()
 }
 
-/// The trial of copying the settings reports the topics that cannot be described.
+/// Warns of compacted topics with a short `delete.retention.ms`. The trial of copying the settings reports the topics
+/// that cannot be described.
 pub(super) async fn check_topics(
     source: &SourceCluster,
     topics: &Selection<'_>,
@@ -71,29 +72,23 @@ pub(super) async fn check_topics(
     let names: Vec<_> = topics.keys().copied().collect();
     let mut short: Vec<&str> = Vec::new();
     for chunk in names.chunks(NAMES_PER_REQUEST) {
-        for topic in source
-            .ask(
-                None,
-                &request(TOPIC_RESOURCE, chunk, &[CLEANUP_POLICY, DELETE_RETENTION]),
-            )
-            .await?
-            .results
-        {
-            if value(&topic, CLEANUP_POLICY).is_some_and(|policy| policy.contains("compact"))
-                && value(&topic, DELETE_RETENTION)
-                    .and_then(|it| it.parse().ok())
-                    .is_some_and(|it| (0..HOUR_MS).contains(&it))
+        let asked = request(TOPIC_RESOURCE, chunk, &[CLEANUP_POLICY, DELETE_RETENTION]);
+        for topic in source.ask(None, &asked).await?.results {
+            let is_compacted =
+                value(&topic, CLEANUP_POLICY).is_some_and(|policy| policy.contains("compact"));
+            let retention_ms =
+                value(&topic, DELETE_RETENTION).and_then(|it| it.parse::<i64>().ok());
+            let is_short = retention_ms.is_some_and(|it| (0..HOUR_MS).contains(&it));
+            if is_compacted
+                && is_short
+                && let Some((name, _)) = topics.get_key_value(topic.resource_name.as_str())
             {
-                short.extend(
-                    topics
-                        .get_key_value(topic.resource_name.as_str())
-                        .map(|(name, _)| *name),
-                );
+                short.push(name);
             }
         }
     }
 
-    let remedy = "A mirror that is behind for longer can miss tombstones, and has to copy them anew. Raise it at the source.";
+    let remedy = "A mirror that is behind for longer can miss tombstones, and has to copy them again. Raise it at the source.";
     report.add_list(
         Warning,
         "These compacted topics have a delete.retention.ms below one hour",
@@ -104,7 +99,7 @@ pub(super) async fn check_topics(
     Ok(())
 }
 
-/// One broker stands for all.
+/// Checks the settings of one broker of the source, which stands for all.
 pub(super) async fn check_broker(check: &Check, contact: &Contact) -> Result<(), StepError> {
     let Check {
         here,
@@ -168,10 +163,8 @@ pub(super) async fn check_broker(check: &Check, contact: &Contact) -> Result<(),
         }
     }
 
-    if let Some(difference) = here
-        .config
-        .authorizer()
-        .and_then(|own| compare_authorizers(&own, &broker))
+    if let Some(own) = here.config.authorizer()
+        && let Some(difference) = compare_authorizers(&own, &broker)
     {
         report.add(Warning, difference);
     }
@@ -179,7 +172,8 @@ pub(super) async fn check_broker(check: &Check, contact: &Contact) -> Result<(),
     Ok(())
 }
 
-/// A connection carries one send buffer in each round trip. A size of -1 leaves it to the system.
+/// Reports what the distance costs. A connection carries one send buffer in each round trip. A size of -1 leaves the
+/// buffer to the system.
 pub(super) fn judge_distance(
     round_trip: Duration,
     send_buffer_bytes: Option<i64>,

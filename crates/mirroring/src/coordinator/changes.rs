@@ -12,15 +12,15 @@ use super::groups::{SourceGroups, SourceOffset};
 /// The offsets of one group in one topic.
 #[derive(Debug)]
 struct Reading {
-    /// By partition.
+    /// The offsets, by partition.
     offsets: BTreeMap<i32, i64>,
     /// When the last reading with these offsets began, in milliseconds since 1970.
     read_at_ms: i64,
-    /// They have changed after this time. It is 0 if they have not changed since the first reading.
+    /// A time after which the offsets have changed. It is 0 if they have not changed since the first reading.
     changed_after_ms: i64,
     /// Whether an offset has gone back since the last copy that the group has taken.
     is_rewound: bool,
-    /// When the reading of that copy began. It is 0 if there was none.
+    /// When the reading of the last copy that the group has taken began. It is 0 if there was none.
     copied_at_ms: i64,
 }
 
@@ -52,7 +52,6 @@ impl SourceChanges {
                 group
                     .overrides_before_ms
                     .insert(name.clone(), overrides_before_ms);
-
                 group
                     .copied_at_ms
                     .insert(name.clone(), reading.copied_at_ms);
@@ -61,14 +60,14 @@ impl SourceChanges {
         }
     }
 
-    /// `has_taken_copy` takes a group and a topic.
+    /// Notes a copy of the offsets. `has_taken_copy` is called with a group and a topic.
     pub(super) fn on_copied(&mut self, has_taken_copy: impl Fn(&str, &TopicName) -> bool) {
         for (id, readings) in &mut self.0 {
-            for (_, reading) in readings
-                .iter_mut()
-                .filter(|(name, _)| has_taken_copy(id, name))
-            {
-                (reading.is_rewound, reading.copied_at_ms) = (false, reading.read_at_ms);
+            for (name, reading) in readings {
+                if has_taken_copy(id, name) {
+                    reading.is_rewound = false;
+                    reading.copied_at_ms = reading.read_at_ms;
+                }
             }
         }
     }

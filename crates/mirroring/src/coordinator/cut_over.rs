@@ -128,12 +128,9 @@ impl Coordinator {
                 );
             };
 
-            selection.topics.extend(
-                mirrored
-                    .state
-                    .follows_source()
-                    .then(|| (topic.name.clone(), topic.id)),
-            );
+            if mirrored.state.follows_source() {
+                selection.topics.insert(topic.name.clone(), topic.id);
+            }
         }
 
         let stopping_topics = selection.topics.keys().map(ToString::to_string).collect();
@@ -166,6 +163,7 @@ impl Coordinator {
             () = called_off => Ok(require_none(vec!["The attempt was interrupted.".to_owned()])),
             outcome = timeout_at(deadline - CONTROLLER_TIME.min(timeout / 10), attempt.run(quiet_time)) => outcome,
         };
+
         let mut obstacles = match outcome {
             Ok(Err(Obstacles(obstacles))) => obstacles,
             Err(_) if !attempt.delays.is_empty() => attempt.delays,
@@ -235,16 +233,16 @@ impl Coordinator {
 struct Attempt<'a> {
     coordinator: &'a Coordinator,
     selection: &'a Selection<'a>,
-    /// Whether it copies only what the mirror would copy anyway.
+    /// Whether the attempt copies only what the mirror would copy anyway.
     is_dry_run: bool,
     /// The groups that the operator says have moved first.
     kept_groups: NamePatterns,
     /// The groups that the operator says have only been tried here.
     copied_groups: NamePatterns,
-    /// Whether a group is ahead of the source, and among neither.
+    /// Whether a group is ahead of the source, and is in neither `kept_groups` nor `copied_groups`.
     needs_choice: bool,
     warnings: Vec<String>,
-    /// What it waits for. These are the obstacles if the time runs out.
+    /// What the attempt waits for. These are the obstacles if the time runs out.
     delays: Vec<String>,
 }
 
@@ -258,9 +256,9 @@ impl Attempt<'_> {
         let groups = coordinator.read_groups(true).await?;
         let ends = coordinator.read_ends(EndKind::LogEnd).await?;
         let quiet_since = Instant::now();
+
         self.await_records(&groups, &ends).await?;
         self.copy_metadata().await?;
-
         let groups = self.copy_offsets(groups).await?;
 
         self.delays =
@@ -269,13 +267,9 @@ impl Attempt<'_> {
         self.delays.clear();
 
         let later = coordinator.read_groups(true).await?;
-        require_none(
-            [
-                selection.obstacles_in_groups(&later),
-                selection.moved_offsets(&groups, &later),
-            ]
-            .concat(),
-        )?;
+        let in_groups = selection.obstacles_in_groups(&later);
+        let moved = selection.moved_offsets(&groups, &later);
+        require_none([in_groups, moved].concat())?;
 
         let readers = self.readers_of_stopped_topics(&later).await?;
         self.warnings.extend(
@@ -283,10 +277,11 @@ impl Attempt<'_> {
                 .into_iter()
                 .chain(selection.unfinished_share_groups(&later)),
         );
-
         self.warnings.truncate(OBSTACLES_MAX);
+
         self.check_leaders(&ends).await?;
-        require_none(selection.moved_ends(&ends, &coordinator.read_ends(EndKind::LogEnd).await?))?;
+        let later_ends = coordinator.read_ends(EndKind::LogEnd).await?;
+        require_none(selection.moved_ends(&ends, &later_ends))?;
         require_none(self.obstacles_in_records(&ends).await)?;
 
         if self.is_dry_run {
@@ -296,7 +291,8 @@ impl Attempt<'_> {
         }
     }
 
-    /// A broker that is cut off from its controller still answers as the leader, while its successor takes records.
+    /// Checks that all brokers of the source agree on the leaders. A broker that is cut off from its controller still
+    /// answers as the leader, while its successor takes records.
     async fn check_leaders(&self, ends: &SourceEnds) -> Result<(), Obstacles> {
         let source = &self.coordinator.source;
         let request = &MetadataRequest {
@@ -305,10 +301,8 @@ impl Attempt<'_> {
             ..Default::default()
         };
         let check = |broker| async move {
-            require_none(
-                self.selection
-                    .outdated_ends(ends, &source.ask(Some(broker), request).await?),
-            )
+            let metadata = source.ask(Some(broker), request).await?;
+            require_none(self.selection.outdated_ends(ends, &metadata))
         };
 
         try_join_all(source.brokers().into_iter().map(check))
@@ -341,9 +335,8 @@ impl Attempt<'_> {
                 return require_none(in_groups);
             }
 
-            let moved = self
-                .selection
-                .moved_ends(ends, &self.coordinator.read_ends(EndKind::LogEnd).await?);
+            let later_ends = self.coordinator.read_ends(EndKind::LogEnd).await?;
+            let moved = self.selection.moved_ends(ends, &later_ends);
             if !moved.is_empty() {
                 return Err(Obstacles([moved, in_groups].concat()));
             }
@@ -380,11 +373,9 @@ impl Attempt<'_> {
 
     /// Copies the offsets, except where a group has read further here. Each such group needs a choice.
     async fn copy_offsets(&mut self, groups: SourceGroups) -> Result<SourceGroups, Obstacles> {
-        if let Some(id) = groups
-            .groups
-            .keys()
-            .find(|id| self.copied_groups.matches(id) && self.kept_groups.matches(id))
-        {
+        let matches_both =
+            |id: &&String| self.copied_groups.matches(id) && self.kept_groups.matches(id);
+        if let Some(id) = groups.groups.keys().find(matches_both) {
             self.needs_choice = true;
             return Err(Obstacles(vec![
                 group_warning(id, "matches both --keep-offsets and --copy-offsets").message,
@@ -392,12 +383,8 @@ impl Attempt<'_> {
         }
 
         let (groups, mut refused) = self.commit_offsets(groups).await?;
-        for id in self
-            .offsets_only_here(&groups)
-            .await?
-            .into_keys()
-            .filter(|id| groups.groups.contains_key(id))
-        {
+        let own = self.offsets_only_here(&groups).await?;
+        for id in own.into_keys().filter(|id| groups.groups.contains_key(id)) {
             refused.entry(id).or_insert(AHEAD_OF_SOURCE);
         }
 
@@ -417,15 +404,16 @@ impl Attempt<'_> {
             return Ok(());
         }
 
-        for (_, group) in groups
-            .groups
-            .iter_mut()
-            .filter(|(id, _)| self.copied_groups.matches(id))
-        {
-            let times = group.overrides_before_ms.iter_mut();
-            times
-                .filter(|(name, _)| self.selection.topics.contains_key(*name))
-                .for_each(|(_, it)| *it = i64::MAX);
+        for (id, group) in &mut groups.groups {
+            if !self.copied_groups.matches(id) {
+                continue;
+            }
+
+            for (name, time_ms) in &mut group.overrides_before_ms {
+                if self.selection.topics.contains_key(name) {
+                    *time_ms = i64::MAX;
+                }
+            }
         }
 
         let (groups, mut refused) = self.commit_offsets(groups).await?;
@@ -453,8 +441,8 @@ impl Attempt<'_> {
         self.require_settled(refused)
     }
 
-    /// No group reads the selected topics, but one that reads others may write to them, and move with them. That is not
-    /// known, so offsets that are held back are no obstacle.
+    /// Commits the offsets if no group reads the selected topics. A group that reads other topics may write to the
+    /// selected ones, and move with them. That is not known, so offsets that are held back are no obstacle.
     async fn commit_other_offsets(
         &mut self,
         groups: SourceGroups,
@@ -514,11 +502,11 @@ impl Attempt<'_> {
             .collect();
 
         let mut readers = Vec::new();
-        for (id, group) in read
+        let moving = read
             .groups
             .iter()
-            .filter(|(_, group)| self.selection.is_used_by(group))
-        {
+            .filter(|(_, group)| self.selection.is_used_by(group));
+        for (id, group) in moving {
             let topics = group.offsets.keys().filter_map(|name| image.topic(name));
             readers.extend(
                 topics
@@ -554,7 +542,7 @@ impl Attempt<'_> {
         let own = self.coordinator.own_offsets(topics).await;
         own.map_err(|error| {
             Obstacles(vec![format!(
-                "A broker does not tell its offsets ({error})."
+                "A broker does not report its offsets ({error})."
             )])
         })
     }
@@ -563,12 +551,8 @@ impl Attempt<'_> {
     async fn offsets_only_here(&self, read: &SourceGroups) -> Result<OwnOffsets, Obstacles> {
         let mut own = self.own_offsets(&self.selection.ids()).await?;
         own.retain(|id, OwnPartitions { partitions, .. }| {
-            for (name, offsets) in read
-                .groups
-                .get(id)
-                .into_iter()
-                .flat_map(|group| &group.offsets)
-            {
+            let at_source = read.groups.get(id).map(|group| &group.offsets);
+            for (name, offsets) in at_source.into_iter().flatten() {
                 let Some(topic) = self.selection.topics.get(name) else {
                     continue;
                 };
@@ -584,8 +568,8 @@ impl Attempt<'_> {
         Ok(own)
     }
 
-    /// Also returns the refusals of the groups that use the selected topics. The offsets wait for the topics that stay
-    /// mirrored, too, which may have the output of these groups.
+    /// Commits the offsets, and also returns the refusals of the groups that use the selected topics. The offsets wait
+    /// for the topics that stay mirrored, too, which may have the output of these groups.
     async fn commit_offsets(
         &mut self,
         groups: SourceGroups,
@@ -600,13 +584,11 @@ impl Attempt<'_> {
             .copied
             .topics()
             .any(|id| ids.contains(&id));
-
-        if !has_copies
-            && !groups
-                .groups
-                .values()
-                .any(|group| selection.is_used_by(group))
-        {
+        let is_used = groups
+            .groups
+            .values()
+            .any(|group| selection.is_used_by(group));
+        if !has_copies && !is_used {
             return Ok((self.commit_other_offsets(groups).await?, BTreeMap::new()));
         }
 

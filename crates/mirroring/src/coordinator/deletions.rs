@@ -1,4 +1,4 @@
-//! Lets the deletion of offsets follow, with which an operator makes a group start anew. Only offsets that this
+//! Lets the deletion of offsets follow, with which an operator makes a group start over. Only offsets that this
 //! coordinator has copied are deleted, because the others may belong to readers in this cluster. Once a topic has
 //! stopped, none are: its groups have moved here, and may read topics that are still mirrored.
 
@@ -47,7 +47,7 @@ impl CopiedPartitions {
         self.0.values().flatten().map(|(id, _)| TopicId(*id))
     }
 
-    /// A group that is no longer included keeps its offsets.
+    /// Forgets the groups that are no longer included, which thus keep their offsets.
     pub(super) fn retain_groups(&mut self, is_included: impl Fn(&str) -> bool) {
         self.0.retain(|(id, _), _| is_included(id));
     }
@@ -86,20 +86,21 @@ impl CopiedPartitions {
     /// Forgets the deletions that have succeeded, and the groups that have moved to this cluster.
     pub(super) fn settle(&mut self, deleted: &Self, refused: &BTreeMap<String, ErrorCode>) {
         self.0.retain(|key, partitions| {
-            match (refused.get(&key.0), deleted.0.get(key)) {
-                (
-                    Some(
-                        &(ErrorCode::NonEmptyGroup
+            let has_moved = matches!(
+                refused.get(&key.0),
+                Some(
+                    &(ErrorCode::NonEmptyGroup
                         | ErrorCode::GroupIdNotFound
                         | ErrorCode::UnsupportedVersion
-                        | AHEAD_OF_SOURCE),
-                    ),
-                    _,
-                ) => partitions.clear(),
-                (None, Some(deleted)) => {
-                    partitions.retain(|partition| !deleted.contains(partition))
-                }
-                _ => {}
+                        | AHEAD_OF_SOURCE)
+                )
+            );
+            if has_moved {
+                partitions.clear();
+            } else if !refused.contains_key(&key.0)
+                && let Some(deleted) = deleted.0.get(key)
+            {
+                partitions.retain(|partition| !deleted.contains(partition));
             }
 
             !partitions.is_empty()

@@ -27,7 +27,7 @@ type LedPartitions = BTreeMap<TopicName, Vec<(i32, i32)>>;
 #[derive(Clone, Copy, Debug)]
 pub(super) enum EndKind {
     HighWatermark,
-    /// Includes the records that the source has yet to acknowledge.
+    /// The log end offset, which includes the records that the source has yet to acknowledge.
     LogEnd,
 }
 
@@ -56,9 +56,9 @@ pub(super) enum UnknownEnd {
 /// The ends of one topic, or the reasons why they are unknown.
 #[derive(Clone, Debug)]
 pub(super) struct TopicEnds {
-    /// Zero if the source has no ids, or not this topic.
+    /// The topic's id at the source. It is zero if the source has no ids, or not this topic.
     pub(super) source_id: TopicId,
-    /// Has each partition that either cluster has.
+    /// The end of each partition that either cluster has.
     pub(super) ends: Vec<Result<End, UnknownEnd>>,
 }
 
@@ -101,7 +101,7 @@ pub(super) struct SourceEnds {
     /// The metadata of this cluster before the reading.
     pub(super) image: Arc<Image>,
     pub(super) started_at: Instant,
-    /// The same time in milliseconds since 1970.
+    /// When the reading began, in milliseconds since 1970.
     pub(super) started_at_ms: i64,
     pub(super) topics: BTreeMap<TopicName, TopicEnds>,
     /// The matching topics that are missing here, and stay so because the mirror is stopped.
@@ -109,7 +109,7 @@ pub(super) struct SourceEnds {
 }
 
 impl SourceEnds {
-    /// Fails only if no broker of the source tells its metadata.
+    /// Reads the ends. Fails only if no broker of the source returns its metadata.
     pub(super) async fn read(
         local: &LocalMirror,
         source: &SourceCluster,
@@ -130,13 +130,14 @@ impl SourceEnds {
             .collect();
         let answers = join_all(calls).await;
         let read_at = Instant::now();
+
         for (led, answer) in leaders.values().zip(answers) {
             for (name, partitions) in led {
                 for &(index, leader_epoch) in partitions {
-                    let end = match answer
+                    let reported = answer
                         .as_ref()
-                        .map(|ends| ends.get(name.as_str())?.get(&index))
-                    {
+                        .map(|ends| ends.get(name.as_str())?.get(&index));
+                    let end = match reported {
                         Ok(Some(&(0, offset @ 0..))) => Ok(End {
                             offset,
                             leader_epoch,
@@ -171,7 +172,7 @@ impl SourceEnds {
         }
     }
 
-    /// Enters the topics with unknown ends, and returns whom to ask for these.
+    /// Enters the topics with unknown ends, and returns the leaders to ask for these.
     pub(super) fn list(
         &mut self,
         mirror: &str,
@@ -206,8 +207,9 @@ impl SourceEnds {
             let is_wanted = self.topics.contains_key(&name)
                 || (is_missing && state == Some(MirrorState::Mirroring));
             if !is_wanted {
-                self.late_topics
-                    .extend((is_missing && state == Some(MirrorState::Stopped)).then_some(name));
+                if is_missing && state == Some(MirrorState::Stopped) {
+                    self.late_topics.push(name);
+                }
                 continue;
             }
 
@@ -297,7 +299,6 @@ async fn ask_leader(
                                 timestamp: LATEST_TIMESTAMP,
                             },
                         );
-
                 request.topics.push(ListOffsetsTopic {
                     name: name.to_string(),
                     partitions: partitions.collect(),
@@ -326,7 +327,6 @@ async fn ask_leader(
                             current_leader_epoch: leader_epoch,
                             leader_epoch,
                         });
-
                 request.topics.push(OffsetForLeaderTopic {
                     topic: name.to_string(),
                     partitions: partitions.collect(),

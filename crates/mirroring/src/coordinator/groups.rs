@@ -21,7 +21,7 @@ use super::status::{group_warning, warning};
 use crate::{SourceCluster, SourceError};
 
 const GROUPS_PER_REQUEST_MAX: usize = 100;
-/// Older sources take one group in each request.
+/// The most requests that are under way at a time. Older sources take only one group in each request.
 const REQUESTS_IN_FLIGHT_MAX: usize = 200;
 const STABLE_OFFSETS_FROM: i16 = 7;
 const SEVERAL_GROUPS_FROM: i16 = 8;
@@ -44,17 +44,17 @@ pub(super) struct SourceOffset {
 #[derive(Clone, Debug, Default)]
 pub(super) struct SourceGroup {
     pub(super) is_share_group: bool,
-    /// `None` if the source has not told.
+    /// Whether the group has no members. `None` if the source has not reported its state.
     pub(super) is_empty: Option<bool>,
-    /// By topic, in the order of the partitions.
+    /// The offsets by topic, in the order of the partitions.
     pub(super) offsets: BTreeMap<TopicName, Vec<SourceOffset>>,
     /// By topic, the time before which commits in this cluster give way to these offsets, in milliseconds since 1970.
     pub(super) overrides_before_ms: BTreeMap<TopicName, i64>,
-    /// By topic, when this coordinator has last copied its offsets, or 0.
+    /// By topic, when this coordinator has last copied the group's offsets, or 0.
     pub(super) copied_at_ms: BTreeMap<TopicName, i64>,
-    /// The topics in which an open transaction is about to change its offsets.
+    /// The topics in which an open transaction is about to change the group's offsets.
     pub(super) pending_topics: Vec<TopicName>,
-    /// Why some or all of its offsets are missing.
+    /// Why some or all of the group's offsets are missing.
     pub(super) problem: Option<SourceError>,
 }
 
@@ -64,7 +64,8 @@ impl SourceGroup {
         let mut offsets = Vec::new();
         for (code, offset) in partitions {
             match SourceError::check(code) {
-                Ok(()) => offsets.extend((offset.offset >= 0).then_some(offset)),
+                Ok(()) if offset.offset >= 0 => offsets.push(offset),
+                Ok(()) => {}
                 Err(_) if code == ErrorCode::UnstableOffsetCommit.code() => {
                     self.pending_topics.push(topic.clone())
                 }
@@ -110,7 +111,7 @@ impl SourceGroups {
             .collect()
     }
 
-    /// A group that moves may be listed by two brokers, of which one refuses to tell its offsets.
+    /// Adds groups. One that moves may be listed by two brokers, of which one refuses to return its offsets.
     fn add(&mut self, groups: Vec<(String, SourceGroup)>) {
         for (id, group) in groups {
             if self
@@ -124,19 +125,18 @@ impl SourceGroups {
     }
 }
 
-/// Returns the topics in which each of these groups of a broker has offsets, as far as the source tells.
+/// Returns the topics in which each of these groups of a broker has offsets, as far as the source reports them.
 pub(crate) async fn topics_of_groups(
     source: &SourceCluster,
     broker: BrokerId,
     listed: Vec<ListedGroup>,
 ) -> Result<Vec<(String, Vec<TopicName>)>, SourceError> {
     let mut groups: Vec<_> = listed.into_iter().map(unread).collect();
-    GroupReader {
+    let reader = GroupReader {
         source,
         is_for_cut_over: false,
-    }
-    .complete(broker, &mut groups)
-    .await?;
+    };
+    reader.complete(broker, &mut groups).await?;
 
     Ok(groups
         .into_iter()
@@ -160,12 +160,12 @@ fn unread(group: ListedGroup) -> (String, SourceGroup) {
 #[derive(Clone, Copy)]
 pub(super) struct GroupReader<'a> {
     pub(super) source: &'a SourceCluster,
-    /// Also finds out about members and open transactions.
+    /// Whether the reader also finds out about members and open transactions.
     pub(super) is_for_cut_over: bool,
 }
 
 impl GroupReader<'_> {
-    /// Fails only if no broker of the source tells its metadata.
+    /// Reads the groups. Fails only if no broker of the source returns its metadata.
     pub(super) async fn read(self, mut known: KnownGroups) -> Result<SourceGroups, SourceError> {
         let mut read = SourceGroups {
             started_at: Instant::now(),
@@ -177,12 +177,8 @@ impl GroupReader<'_> {
             .source
             .metadata(Some(&["__consumer_offsets".into()]))
             .await?;
-        if metadata
-            .topics
-            .iter()
-            .flat_map(|topic| &topic.partitions)
-            .any(|partition| partition.leader_id < 0)
-        {
+        let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
+        if partitions.any(|partition| partition.leader_id < 0) {
             read.gaps
                 .push("A partition of __consumer_offsets has no leader at the source.".to_owned());
         }
@@ -196,7 +192,7 @@ impl GroupReader<'_> {
             match groups {
                 Ok(groups) => read.add(groups),
                 Err(reason) => read.gaps.push(format!(
-                    "Broker {broker} of the source does not tell its groups ({reason})."
+                    "Broker {broker} of the source does not report its groups ({reason})."
                 )),
             }
         }
@@ -212,14 +208,11 @@ impl GroupReader<'_> {
             .into_iter()
             .map(|(id, is_share)| self.read_unlisted(id, is_share))
             .collect();
-        match stream::iter(calls)
-            .buffered(REQUESTS_IN_FLIGHT_MAX)
-            .try_collect()
-            .await
-        {
+        let answers = stream::iter(calls).buffered(REQUESTS_IN_FLIGHT_MAX);
+        match answers.try_collect().await {
             Ok(groups) => read.add(groups),
             Err(error) => read.gaps.push(format!(
-                "The source does not tell whether groups are deleted ({error})."
+                "The source does not report whether groups are deleted ({error})."
             )),
         }
 
@@ -262,6 +255,7 @@ impl GroupReader<'_> {
             .source
             .ask_at_most(None, SINGLE_KEY_UNTIL, &request)
             .await?;
+
         let mut entry = (
             id,
             SourceGroup {
@@ -333,7 +327,6 @@ impl GroupReader<'_> {
                 .await?
                 .groups
                 .into_iter();
-
             states.extend(
                 described
                     .filter(|it| it.error_code == 0)
@@ -374,19 +367,14 @@ impl GroupReader<'_> {
                 let mut group = answered($response.error_code);
                 for topic in $response.topics {
                     let partitions = topic.partitions.into_iter().map(|it| {
-                        let (partition, offset) = (it.partition_index, it.committed_offset);
-                        let (leader_epoch, metadata) =
-                            (it.committed_leader_epoch, it.metadata.unwrap_or_default());
-                        (
-                            it.error_code,
-                            SourceOffset {
-                                partition,
-                                offset,
-                                leader_epoch,
-                                metadata,
-                                is_drained: false,
-                            },
-                        )
+                        let offset = SourceOffset {
+                            partition: it.partition_index,
+                            offset: it.committed_offset,
+                            leader_epoch: it.committed_leader_epoch,
+                            metadata: it.metadata.unwrap_or_default(),
+                            is_drained: false,
+                        };
+                        (it.error_code, offset)
                     });
                     group.add(topic.name, partitions);
                 }
@@ -460,19 +448,14 @@ impl GroupReader<'_> {
                 .or_insert(answered(described.error_code));
             for topic in described.topics {
                 let partitions = topic.partitions.iter().map(|it| {
-                    let partition = it.partition_index;
-                    let offset = it.start_offset;
-                    let is_drained = it.lag == 0;
-                    (
-                        it.error_code,
-                        SourceOffset {
-                            partition,
-                            offset,
-                            leader_epoch: -1,
-                            is_drained,
-                            ..Default::default()
-                        },
-                    )
+                    let offset = SourceOffset {
+                        partition: it.partition_index,
+                        offset: it.start_offset,
+                        leader_epoch: -1,
+                        is_drained: it.lag == 0,
+                        ..Default::default()
+                    };
+                    (it.error_code, offset)
                 });
 
                 group.add(topic.topic_name, partitions);
@@ -485,10 +468,12 @@ impl GroupReader<'_> {
 
 /// A group without offsets. One that was deleted meanwhile is no problem.
 fn answered(code: i16) -> SourceGroup {
+    if code == ErrorCode::GroupIdNotFound.code() {
+        return SourceGroup::default();
+    }
+
     SourceGroup {
-        problem: SourceError::check(code)
-            .err()
-            .filter(|_| code != ErrorCode::GroupIdNotFound.code()),
+        problem: SourceError::check(code).err(),
         ..Default::default()
     }
 }

@@ -17,7 +17,7 @@ use super::status::group_warning;
 pub(super) struct Selection<'a> {
     pub(super) mirror: &'a str,
     pub(super) is_whole_mirror: bool,
-    /// Those that still follow the source.
+    /// The selected topics that still follow the source.
     pub(super) topics: BTreeMap<TopicName, TopicId>,
 }
 
@@ -47,15 +47,15 @@ impl Selection<'_> {
         }
 
         for (name, id) in &self.topics {
-            obstacles.extend(match mirrors.topic(*id).map(|topic| topic.state) {
-                Some(MirrorState::Mirroring) => None,
-                Some(MirrorState::Paused) => Some(format!(
+            match mirrors.topic(*id).map(|topic| topic.state) {
+                Some(MirrorState::Mirroring) => {}
+                Some(MirrorState::Paused) => obstacles.push(format!(
                     "The topic {name} is paused. Run `dohle mirror resume` first."
                 )),
-                _ => Some(format!(
+                _ => obstacles.push(format!(
                     "The topic {name} has just been stopped or deleted."
                 )),
-            });
+            }
         }
 
         let following = mirrors
@@ -129,11 +129,11 @@ impl Selection<'_> {
 
     pub(super) fn obstacles_in_groups(&self, read: &SourceGroups) -> Vec<String> {
         let mut findings = read.problems();
-        for (id, group) in read
+        let moving = read
             .groups
             .iter()
-            .filter(|(_, group)| self.is_used_by(group))
-        {
+            .filter(|(_, group)| self.is_used_by(group));
+        for (id, group) in moving {
             let is_pending = group
                 .pending_topics
                 .iter()
@@ -143,7 +143,7 @@ impl Selection<'_> {
                     "still has members at the source. Stop them. Kafka Streams and static members leave only after \
                      their session timeout"
                 }
-                None => "may still have members, because the source does not tell its state",
+                None => "may still have members, because the source does not report its state",
                 Some(true) if is_pending => "has offsets in an open transaction at the source",
                 Some(true) => continue,
             };
@@ -171,10 +171,8 @@ impl Selection<'_> {
         for (name, offsets) in selected {
             for source in offsets.iter_mut().filter(|it| it.is_drained) {
                 let index = usize::try_from(source.partition).unwrap_or(usize::MAX);
-                if let Some(Ok(end)) = ends
-                    .topics
-                    .get(name)
-                    .and_then(|topic| topic.ends.get(index))
+                if let Some(topic) = ends.topics.get(name)
+                    && let Some(Ok(end)) = topic.ends.get(index)
                 {
                     has_moved |= source.offset < end.offset;
                     source.offset = source.offset.max(end.offset);
@@ -201,7 +199,7 @@ impl Selection<'_> {
                 .any(|offset| !offset.is_drained)
         };
 
-        let predicate = "has a lag, or one that the source does not tell. It continues at its start offsets, and so may \
+        let predicate = "has a lag, or one that the source does not report. It continues at its start offsets, and so may \
                          deliver acknowledged records again";
         let unfinished = read
             .groups
@@ -248,15 +246,9 @@ impl Selection<'_> {
                 .as_deref()
                 .filter(|name| self.topics.contains_key(*name))?;
             let epoch = |index| {
-                Some(
-                    ends.topics
-                        .get(name)?
-                        .ends
-                        .get(usize::try_from(index).ok()?)?
-                        .as_ref()
-                        .ok()?
-                        .leader_epoch,
-                )
+                let topic = ends.topics.get(name)?;
+                let end = topic.ends.get(usize::try_from(index).ok()?)?;
+                Some(end.as_ref().ok()?.leader_epoch)
             };
 
             topic
@@ -282,11 +274,11 @@ impl Selection<'_> {
                 end.as_ref().ok().map(|end| (end.offset, end.leader_epoch))
             };
 
-            if before
+            let has_grown = before
                 .iter()
                 .zip(after)
-                .any(|pair| matches!(pair, (Ok(old), Ok(new)) if new.offset > old.offset))
-            {
+                .any(|pair| matches!(pair, (Ok(old), Ok(new)) if new.offset > old.offset));
+            if has_grown {
                 obstacles.push(format!(
                     "The topic {name} still receives records at the source. Stop its producers."
                 ));

@@ -24,12 +24,12 @@ use crate::DestinationError;
 use crate::SourceError;
 use crate::local_mirror::age_ms;
 
-/// A request takes no further group once it has so many offsets, or bytes of text.
+/// A request takes no further group once it has this many offsets, or the next constant's bytes of text.
 const OFFSETS_PER_REQUEST: usize = 10_000;
 const TEXT_BYTES_PER_REQUEST: usize = 1 << 20;
 /// How long a copy waits for group coordinators that are being elected or loaded.
 const COORDINATOR_PATIENCE: Duration = Duration::from_secs(3);
-/// A snapshot that waits for longer says why.
+/// How long a snapshot waits before the status says why.
 const USUAL_WAIT: Duration = Duration::from_secs(3);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -49,19 +49,17 @@ impl Coordinator {
             let started_at = Instant::now();
             let interval = self.source.config().offsets_sync_interval;
             let is_complete = self.copy_snapshot().await.is_some();
-            sleep_until(
-                started_at
-                    + if is_complete {
-                        interval
-                    } else {
-                        interval.min(RETRY_INTERVAL)
-                    },
-            )
-            .await;
+
+            let delay = if is_complete {
+                interval
+            } else {
+                interval.min(RETRY_INTERVAL)
+            };
+            sleep_until(started_at + delay).await;
         }
     }
 
-    /// Returns `None` unless all offsets were copied. The status has the reasons.
+    /// Copies one snapshot. Returns `None` unless all offsets were copied. The status has the reasons.
     async fn copy_snapshot(&self) -> Option<()> {
         let Ok(groups) = self.read_groups(false).await else {
             if self.history.lock().await.read_at.is_none() {
@@ -87,7 +85,8 @@ impl Coordinator {
             .lock()
             .report(Activity::AwaitingRecords, Vec::new());
 
-        let (mut history, read_at) = (self.history.lock().await, Some(snapshot.groups.started_at));
+        let mut history = self.history.lock().await;
+        let read_at = Some(snapshot.groups.started_at);
         // A cut-over may have committed newer offsets.
         if history.read_at < read_at {
             self.commit(&mut history, &snapshot, copy?).await;
@@ -124,10 +123,11 @@ impl Coordinator {
             }
 
             let topics = self.local.topics(&image, MirrorState::Mirroring);
-            match snapshot.decide(
+            let decision = snapshot.decide(
                 &self.local.name,
                 &Progress::read(&self.local, image, &topics).await,
-            ) {
+            );
+            match decision {
                 Ok(copy) => return Some(copy),
                 Err(finding) => on_wait(finding),
             }
@@ -167,12 +167,12 @@ impl Coordinator {
                 .load()
                 .mirrors()
                 .may_have_moved_groups(&self.local.name);
-
         let deleted = if may_delete {
             history.copied.add_deletions(&mut copy)
         } else {
             CopiedPartitions::default()
         };
+
         let deletions = copy.groups.split_off(count);
         let mut refused = self.send_offsets(deletions, copy.metadata_offset).await;
         refused.extend(self.send_offsets(copy.groups, copy.metadata_offset).await);
@@ -242,7 +242,7 @@ impl Coordinator {
         ask(&self.local, broker, request).await.map(drop)
     }
 
-    /// Returns the errors by group.
+    /// Sends offsets to the coordinators of their groups, and returns the errors by group.
     pub(super) async fn send_offsets(
         &self,
         mut groups: Vec<CopiedGroup>,
@@ -262,12 +262,8 @@ impl Coordinator {
             for group in &groups {
                 refused.insert(group.group_id.clone(), ErrorCode::CoordinatorNotAvailable);
 
-                if let Some(coordinator) = self
-                    .local
-                    .broker
-                    .destination
-                    .group_coordinator(&group.group_id)
-                {
+                let destination = &self.local.broker.destination;
+                if let Some(coordinator) = destination.group_coordinator(&group.group_id) {
                     by_coordinator.entry(coordinator).or_default().push(group);
                 }
             }
@@ -299,7 +295,7 @@ impl Coordinator {
         }
     }
 
-    /// Returns the code of each group about which the broker has answered.
+    /// Sends offsets to one broker. Returns the code of each group about which that has answered.
     async fn send_to(
         &self,
         broker: BrokerId,

@@ -15,13 +15,13 @@ use crate::DestinationError;
 /// Where a group has committed in this cluster.
 #[derive(Default)]
 pub(super) struct OwnPartitions {
-    /// The start offsets of a share group may also be copies.
+    /// Whether the group is a share group, whose start offsets may also be copies.
     pub(super) is_share_group: bool,
     /// The ids of topics, and the partitions.
     pub(super) partitions: BTreeSet<(Uuid, i32)>,
 }
 
-/// By group.
+/// Where groups have committed in this cluster, by group id.
 pub(super) type OwnOffsets = BTreeMap<String, OwnPartitions>;
 
 impl Coordinator {
@@ -35,12 +35,10 @@ impl Coordinator {
             ..Default::default()
         };
         let brokers = unfenced_brokers(&self.local.broker.image.load());
-        let responses = try_join_all(
-            brokers
-                .into_iter()
-                .map(|id| ask(&self.local, id, request.clone())),
-        )
-        .await?;
+        let calls = brokers
+            .into_iter()
+            .map(|id| ask(&self.local, id, request.clone()));
+        let responses = try_join_all(calls).await?;
 
         let mut found = OwnOffsets::new();
         for own in responses
@@ -56,7 +54,8 @@ impl Coordinator {
         Ok(found)
     }
 
-    /// A coordinator that has never reached its source must still name these groups at a failover.
+    /// Reports the groups that have committed here. A coordinator that has never reached its source must still name
+    /// them at a failover.
     pub(super) async fn report_own_offsets(&self) {
         let topics = self
             .local

@@ -37,7 +37,7 @@ pub(super) enum Shortfall {
     OpenTransaction(i64),
     #[error(
         "has damaged records here, which the source may still have. Wait for their repair, or delete the topic here to \
-         copy it anew"
+         copy it again"
     )]
     Damaged,
 }
@@ -80,10 +80,11 @@ impl Progress {
 
         for (broker, response) in brokers.into_iter().zip(responses) {
             match response {
-                Ok(response) => response
-                    .partitions
-                    .into_iter()
-                    .for_each(|reported| progress.add(reported)),
+                Ok(response) => {
+                    for reported in response.partitions {
+                        progress.add(reported);
+                    }
+                }
                 Err(reason) => progress.silent.push((broker, reason)),
             }
         }
@@ -160,6 +161,7 @@ pub(super) async fn ask(
         coordinator_epoch: image.broker(own_id).map_or(-1, |own| own.epoch.0),
         ..request
     };
+
     let response = if broker == own_id {
         local.sync(request).await
     } else {

@@ -25,7 +25,7 @@ pub(super) struct Snapshot {
 /// What may be committed of a snapshot.
 #[derive(Debug, Default)]
 pub(super) struct OffsetCopy {
-    /// The offset of the metadata with which this was decided.
+    /// The offset of the metadata with which this copy was decided.
     pub(super) metadata_offset: i64,
     pub(super) groups: Vec<CopiedGroup>,
     /// The topics of which no partition is left out.
@@ -61,7 +61,6 @@ impl Snapshot {
             .groups
             .values()
             .flat_map(|group| group.offsets.keys());
-
         if !self.follows_copies
             && !topics_with_offsets.any(|name| self.ends.topics.contains_key(name))
         {
@@ -110,7 +109,9 @@ impl Snapshot {
                     });
 
                 match stable_end {
-                    Ok(end) => reached.extend([((name, index.0), (id, end))]),
+                    Ok(end) => {
+                        reached.insert((name, index.0), (id, end));
+                    }
                     Err(cause @ (Shortfall::Failed | Shortfall::Deleted)) => {
                         first_left_out
                             .get_or_insert_with(|| format!("its partition {index} {cause}"));
@@ -126,7 +127,9 @@ impl Snapshot {
 
             match first_left_out {
                 Some(reason) => copy.leave_out(name, &reason),
-                None => copy.whole_topics.extend([id]),
+                None => {
+                    copy.whole_topics.insert(id);
+                }
             }
         }
 
@@ -134,9 +137,9 @@ impl Snapshot {
             .mirrors()
             .topics_of(mirror)
             .filter(|(_, topic)| topic.state == MirrorState::Paused);
-        paused
-            .filter_map(|(id, _)| image.topic_by_id(id))
-            .for_each(|topic| copy.leave_out(&topic.name, "it is paused"));
+        for topic in paused.filter_map(|(id, _)| image.topic_by_id(id)) {
+            copy.leave_out(&topic.name, "it is paused");
+        }
 
         for (group_id, group) in &self.groups.groups {
             let all = group
@@ -145,6 +148,7 @@ impl Snapshot {
                 .flat_map(|(name, offsets)| offsets.iter().map(move |offset| (name, offset)));
             let offsets = all.filter_map(|(name, source)| {
                 let &(id, end) = reached.get(&(name, source.partition))?;
+
                 // What a former source has committed before its reversal has not moved here.
                 let reversal = image.mirrors().topic(id).filter(|topic| topic.is_reversed);
                 let changed_after_ms = group.overrides_before_ms.get(name).copied().unwrap_or(0);

@@ -1,4 +1,4 @@
-//! What the coordinator has to tell about a mirror.
+//! What the coordinator has to report about a mirror.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::local_mirror::age_ms;
 
-/// Each activity shows so many findings, and counts the others.
+/// The number of findings that each activity shows. It counts the others.
 const FINDINGS_MAX: usize = 100;
 
 /// An activity that replaces its findings as a whole.
@@ -62,14 +62,18 @@ impl Status {
         self.findings.insert(activity, findings);
     }
 
-    /// A mirror that is not copying has no problems with its source.
+    /// Fills in the coordinator's part of a description. A mirror that is not copying has no problems with its source.
     pub(crate) fn describe(&self, mirror: &mut DescribedMirror, is_copying: bool) {
         mirror.is_coordinator = true;
         mirror.coordinating_ms = age_ms(Some(self.copying_since));
         mirror.offsets_age_ms = age_ms(self.offsets_read_at);
         mirror.metadata_age_ms = age_ms(self.metadata_read_at);
         mirror.copied_groups = i32::try_from(self.copied_groups).unwrap_or(i32::MAX);
-        mirror.source_problem = self.source_problem.clone().filter(|_| is_copying);
+        mirror.source_problem = if is_copying {
+            self.source_problem.clone()
+        } else {
+            None
+        };
 
         let current = self.findings.iter().filter(|(activity, _)| {
             is_copying || matches!(activity, Activity::Stopping | Activity::WatchingAfterStop)
@@ -94,7 +98,7 @@ pub(super) fn warning(message: String) -> DescribedFinding {
     finding(MirrorSeverity::Warning, message)
 }
 
-/// Only those who may describe the topic see it.
+/// A warning about a topic. Only principals that may describe the topic see it.
 pub(super) fn topic_warning(topic: &str, message: String) -> DescribedFinding {
     DescribedFinding {
         topic: Some(topic.to_owned()),
@@ -102,7 +106,7 @@ pub(super) fn topic_warning(topic: &str, message: String) -> DescribedFinding {
     }
 }
 
-/// A sentence that begins with the group. Only those who may describe that see it.
+/// A warning that begins with the group. Only principals that may describe the group see it.
 pub(super) fn group_warning(id: &str, predicate: &str) -> DescribedFinding {
     let shown: String = id.escape_debug().take(255).collect();
     DescribedFinding {

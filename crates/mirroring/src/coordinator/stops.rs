@@ -16,11 +16,11 @@ use super::status::{Activity, topic_warning, warning};
 use super::{POLL_INTERVAL, TOPICS_PER_UPDATE_MAX};
 use crate::local_mirror::LocalMirror;
 
-/// The first pause between two looks at the leaders. It doubles.
-const PAUSE_MIN: Duration = Duration::from_millis(10);
+/// The first delay between two looks at the leaders. It doubles.
+const DELAY_MIN: Duration = Duration::from_millis(10);
 
 pub(crate) async fn complete(local: Arc<LocalMirror>) {
-    let mut backoff = Backoff::new(PAUSE_MIN, POLL_INTERVAL);
+    let mut backoff = Backoff::new(DELAY_MIN, POLL_INTERVAL);
     loop {
         let image = local.broker.image.load_full();
         let topics = local.topics(&image, MirrorState::Stopping);
@@ -65,7 +65,7 @@ pub(super) fn decide(
     let mut stopped = Vec::new();
     let mut findings = Vec::new();
 
-    // Such a broker might still commit a copied offset.
+    // A broker that has not answered might still commit a copied offset.
     for (broker, reason) in &progress.silent {
         findings.push(warning(format!(
             "The stop waits until broker {broker} answers or is fenced ({reason})."

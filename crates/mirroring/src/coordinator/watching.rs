@@ -20,7 +20,7 @@ use super::{Coordinator, POLL_INTERVAL, RETRY_INTERVAL, TOPICS_PER_UPDATE_MAX};
 
 /// The shortest time between two notes about a topic, each of which is a metadata record.
 const NOTE_INTERVAL_MIN_MS: i64 = 60_000;
-/// Lets the copying of offsets, which reads the ends at the same interval, come first.
+/// An extra delay that lets the copying of offsets, which reads the ends at the same interval, come first.
 const READ_DELAY: Duration = Duration::from_secs(1);
 
 impl Coordinator {
@@ -52,11 +52,8 @@ impl Coordinator {
 
             sleep(POLL_INTERVAL).await;
 
-            let _ = timeout_at(
-                read_at + interval,
-                local.broker.image_with(|newer| !self.covers(&image, newer)),
-            )
-            .await;
+            let changed = local.broker.image_with(|newer| !self.covers(&image, newer));
+            let _ = timeout_at(read_at + interval, changed).await;
         }
     }
 
@@ -114,10 +111,8 @@ impl Coordinator {
                 .image_with(|image| self.local.is_copying(image))
                 .await;
 
-            if let Some(ends) = self
-                .newest_ends
-                .load_full()
-                .filter(|ends| Some(ends.started_at) != known_ends_at)
+            if let Some(ends) = self.newest_ends.load_full()
+                && Some(ends.started_at) != known_ends_at
             {
                 known_ends_at = Some(ends.started_at);
                 targets = self.renew_targets(targets, &image, &ends);
@@ -135,10 +130,12 @@ impl Coordinator {
                     && ends
                         .partitions()
                         .all(|(index, end)| progress.reaches((*id, index), end).is_ok());
-                caught_up.extend(is_noted.then_some(CaughtUpTopic {
-                    topic_id: id.0,
-                    complete_at_ms: *complete_at_ms,
-                }));
+                if is_noted {
+                    caught_up.push(CaughtUpTopic {
+                        topic_id: id.0,
+                        complete_at_ms: *complete_at_ms,
+                    });
+                }
 
                 !is_noted
             });
@@ -178,21 +175,19 @@ impl Coordinator {
                 let kept = earlier
                     .remove(&id)
                     .and_then(|mut target| target.1.refresh(newer).then_some(target));
-                let target = || {
-                    (
-                        id,
-                        kept.unwrap_or_else(|| (ends.started_at_ms, newer.clone())),
-                    )
-                };
+                if !is_note_due(topic, &config, ends.started_at_ms) {
+                    return None;
+                }
 
-                is_note_due(topic, &config, ends.started_at_ms).then(target)
+                let target = kept.unwrap_or_else(|| (ends.started_at_ms, newer.clone()));
+                Some((id, target))
             });
 
         targets.collect()
     }
 }
 
-/// After the first note, only the leaders of compacted topics need the time.
+/// Whether a topic needs a note. After the first one, only the leaders of compacted topics need the time.
 pub(super) fn is_note_due(topic: &MirrorTopic, config: &TopicConfig, now_ms: i64) -> bool {
     let interval_ms = (config.delete_retention_ms / 4).max(NOTE_INTERVAL_MIN_MS);
     !topic.has_caught_up
@@ -212,7 +207,6 @@ pub(super) fn uncopied_records(
         .iter()
         .flatten()
         .any(|end| end.leader_epoch >= topic.base_epoch.0);
-
     if is_reversed || ends.replaces(topic) {
         return None;
     }

@@ -25,16 +25,16 @@ use super::{LedPartition, Shared};
 use crate::source::SourceCluster;
 
 /// Changes of the metadata within this time share one look at all partitions.
-const ASSIGNING_PAUSE: Duration = Duration::from_millis(20);
-/// The pause between two questions for the source's leaders doubles from the first to the second while they are needed.
+const ASSIGNING_DELAY: Duration = Duration::from_millis(20);
+/// The delays between two requests for the source's leaders, for as long as these are needed.
 const LEADERS_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 
 /// The last metadata of the source.
 #[derive(Default)]
 struct SourceLeaders {
-    /// By name, with their partitions in order.
+    /// The topics by name, with their partitions in order.
     topics: BTreeMap<String, MetadataResponseTopic>,
-    /// When these were asked for.
+    /// When the topics were asked for.
     asked_at: Option<Instant>,
     /// Why the last request has failed.
     error: Option<String>,
@@ -98,7 +98,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
         };
         loop {
             lanes.assign(&shared, &leaders.lock());
-            sleep(ASSIGNING_PAUSE).await;
+            sleep(ASSIGNING_DELAY).await;
             shared.needs_assigning.notified().await;
         }
     };
@@ -136,13 +136,10 @@ async fn follow_leaders(shared: &Shared, leaders: &Mutex<SourceLeaders>) {
         }
 
         let asked_at = Some(Instant::now());
+        let names = Vec::from_iter(names);
+        let metadata = shared.source.load_full().metadata(Some(&names)).await;
 
-        match shared
-            .source
-            .load_full()
-            .metadata(Some(&Vec::from_iter(names)))
-            .await
-        {
+        match metadata {
             Ok(response) => {
                 let topics = response.topics.into_iter().filter_map(|mut topic| {
                     topic
@@ -175,12 +172,10 @@ pub(super) fn copied_topic(image: &Image, (id, index): PartitionKey) -> Option<&
 
 /// The partitions of the mirror that this broker leads. Those in the same epoch as before keep their progress.
 fn led_partitions(shared: &Shared, image: &Image) -> BTreeMap<PartitionKey, Arc<LedPartition>> {
-    let (before, mut led) = (shared.led.lock().clone(), BTreeMap::new());
-    for topic in image
-        .mirrors()
-        .topics_of(&shared.name)
-        .filter_map(|(id, _)| shared.replicas.topic_by_id(id))
-    {
+    let before = shared.led.lock().clone();
+    let mut led = BTreeMap::new();
+    let topics = image.mirrors().topics_of(&shared.name);
+    for topic in topics.filter_map(|(id, _)| shared.replicas.topic_by_id(id)) {
         for partition in topic.partitions() {
             let Some(leader_epoch) = partition
                 .restoring_epoch()

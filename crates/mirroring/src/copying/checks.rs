@@ -29,7 +29,7 @@ impl Failure {
     pub(super) fn replaced(end: Offset) -> Self {
         let message = format!(
             "The source no longer has the same records before offset {end}, and uses their leader epoch again. It may \
-             have come back from a backup, or created the topic anew."
+             have come back from a backup, or created the topic again."
         );
 
         Self {
@@ -65,7 +65,7 @@ impl Failure {
         }
     }
 
-    /// `bytes` begin with the damaged batch. Its header is only a hint, so the next one counts first.
+    /// The failure for the damaged batch that begins `bytes`. Its header is only a hint, so the next one counts first.
     pub(super) fn damaged(end: Offset, bytes: &[u8], source_end: Offset) -> Self {
         let header = BatchHeader::decode(bytes).ok();
         if header.is_some_and(|header| header.is_control()) {
@@ -142,7 +142,7 @@ impl Failure {
         }
     }
 
-    /// Each open transaction needs an offset of the gap for the marker that aborts it.
+    /// The failure for a gap that is too narrow. Each open transaction needs an offset of it for its abort marker.
     pub(super) fn narrow_gap(end: Offset) -> Self {
         let message = format!(
             "The gap at offset {end} has too few offsets to abort the open transactions. Once the source has deleted \
@@ -156,13 +156,13 @@ impl Failure {
         }
     }
 
-    pub(super) fn old_format(end: Offset, behind: Offset) -> Self {
+    pub(super) fn old_format(end: Offset, messages_end: Offset) -> Self {
         let message = format!(
             "The source has messages in format 0 or 1 from offset {end} on, which Dohle cannot store."
         );
         Self {
             cause: MirrorFailureCause::OldFormat,
-            recovery_offset: behind,
+            recovery_offset: messages_end,
             message,
         }
     }
@@ -171,14 +171,16 @@ impl Failure {
 /// Whether the checksum of the batch with which `bytes` begin is right once it has one offset for each record.
 fn has_only_wrong_delta(header: &BatchHeader, bytes: &[u8]) -> bool {
     let delta = header.record_count.saturating_sub(1);
-    bytes
-        .get(..header.size_bytes())
-        .filter(|_| delta != header.last_offset_delta)
-        .is_some_and(|batch| {
-            let mut batch = batch.to_vec();
-            batch[LAST_OFFSET_DELTA_AT..][..4].copy_from_slice(&delta.to_be_bytes());
-            crc_is_right(&batch)
-        })
+    if delta == header.last_offset_delta {
+        return false;
+    }
+    let Some(batch) = bytes.get(..header.size_bytes()) else {
+        return false;
+    };
+
+    let mut batch = batch.to_vec();
+    batch[LAST_OFFSET_DELTA_AT..][..4].copy_from_slice(&delta.to_be_bytes());
+    crc_is_right(&batch)
 }
 
 /// The end of a mirror's log.
@@ -190,20 +192,20 @@ pub(super) struct LogEnd {
     pub(super) batch: Option<BatchHeader>,
     /// The log cannot be truncated below this offset, see `Partition::truncation_limit`.
     pub(super) truncation_limit: Offset,
-    /// Its log start offset, if it keeps records for longer than its source.
+    /// The log start offset, if the mirror keeps records for longer than its source.
     pub(super) own_start: Option<Offset>,
 }
 
-/// What the leader at the source tells about its log.
+/// What the leader at the source reports about its log.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SourceLog {
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) start: Offset,
-    /// Its last epoch up to the mirror's last one, with the end of it. A log in an old format has no epochs.
+    /// The source's last epoch up to the mirror's last one, with its end. A log in an old format has no epochs.
     pub(super) epoch_end: Option<(LeaderEpoch, Offset)>,
 }
 
-/// Compares the leader epochs (KIP-101). `own_end_of` tells where an epoch ends in the mirror.
+/// Compares the leader epochs (KIP-101). `own_end_of` returns where an epoch ends in the mirror.
 pub(super) fn compare_epochs(
     own: LogEnd,
     source: SourceLog,
@@ -234,7 +236,7 @@ pub(super) fn compare_epochs(
         (
             MirrorFailureCause::Diverged,
             Offset(0),
-            " A recovery has to copy the whole partition anew.",
+            " A recovery has to copy the whole partition again.",
         )
     };
 
@@ -282,7 +284,7 @@ pub(super) fn begins_with_corrupt_batch(records: &[u8]) -> bool {
 /// Why the next fetched bytes cannot be appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BatchObstacle {
-    /// They are messages in format 0 or 1, which end at this offset or later.
+    /// The bytes are messages in format 0 or 1, which end at this offset or later.
     OldFormat(Offset),
     /// The leader epoch of the batch is not below the base epoch of the topic.
     LateEpoch,
@@ -306,9 +308,8 @@ pub fn inspect_batches(
             Ok(Some(header)) => header,
             Ok(None) => break None,
             Err(BatchError::Magic(0 | 1)) => {
-                let behind =
-                    old_messages_end(&records[size_bytes..]).filter(|behind| *behind > end);
-                break Some(behind.map_or(BatchObstacle::Malformed, BatchObstacle::OldFormat));
+                let next = old_messages_end(&records[size_bytes..]).filter(|next| *next > end);
+                break Some(next.map_or(BatchObstacle::Malformed, BatchObstacle::OldFormat));
             }
             Err(_) => break Some(BatchObstacle::Malformed),
         };
@@ -362,15 +363,19 @@ pub(super) fn doubtful_batch(
         end = Offset(header.last_offset() + 1);
     }
 
-    let last = last.filter(|_| BatchHeader::decode(&records[size_bytes..]).is_err())?;
+    let last = last?;
+    if BatchHeader::decode(&records[size_bytes..]).is_ok() {
+        return None;
+    }
+
     Some((size_bytes - last.size_bytes(), last))
 }
 
 /// The offsets that `batches` leave out, if they follow a log that ends at `end`.
 pub(super) fn gaps(batches: &[u8], mut end: Offset) -> impl Iterator<Item = Range<Offset>> {
     batch_headers(batches).filter_map(move |header| {
-        let gap = std::mem::replace(&mut end, Offset(header.last_offset() + 1))
-            ..Offset(header.base_offset);
+        let gap = end..Offset(header.base_offset);
+        end = Offset(header.last_offset() + 1);
         (!gap.is_empty()).then_some(gap)
     })
 }
@@ -381,7 +386,7 @@ pub(super) fn looks_compacted(batches: &[u8], end: Offset) -> bool {
 }
 
 /// The first of `batches` that leaves a gap, with its position, if they follow a log that ends at `end`.
-pub(super) fn batch_behind_gap(batches: &[u8], mut end: Offset) -> Option<(usize, BatchHeader)> {
+pub(super) fn batch_after_gap(batches: &[u8], mut end: Offset) -> Option<(usize, BatchHeader)> {
     let mut position = 0;
     for header in batch_headers(batches) {
         if header.base_offset > end.0 {

@@ -38,12 +38,12 @@ const SWEEP_INTERVAL: Duration = Duration::from_millis(400);
 const EMPTY_FETCH_MIN: Duration = Duration::from_millis(20);
 /// How often a partition looks whether its followers can take more.
 const HOLD_INTERVAL: Duration = Duration::from_millis(100);
-/// A source that only throttles for so long is reported. Kafka never returns a batch that exceeds its quota's window.
+/// How long a source may only throttle before that is reported. Kafka never returns a batch beyond its quota's window.
 const THROTTLED_MAX: Duration = Duration::from_secs(30);
 /// The memory for the fetches of all mirrors on a node without a memory limit.
 const FETCHES_BYTES: usize = 256 << 20;
-/// A partition fails once the source has called its records corrupt so often in a row. That takes a minute, in which a
-/// source that is Dohle may repair them.
+/// A partition fails once the source has called its records corrupt this many times in a row. That takes a minute, in
+/// which a source that is Dohle may repair them.
 const CORRUPT_ATTEMPTS: u32 = 24;
 /// The last version of Fetch that names topics.
 const FETCH_BY_NAME_MAX: i16 = 12;
@@ -53,7 +53,7 @@ const FETCH_BY_NAME_MAX: i16 = 12;
 pub(super) struct Route {
     pub(super) led: Arc<LedPartition>,
     pub(super) source_epoch: LeaderEpoch,
-    /// Zero if the source has no ids.
+    /// The topic's id at the source, or zero if the source has no ids.
     pub(super) source_topic_id: TopicId,
 }
 
@@ -84,9 +84,9 @@ impl From<MirrorError> for CopyError {
 
 /// A partition whose leader epochs agree with those of the source.
 struct Cursor {
-    /// The end of its log.
+    /// The end of the partition's log.
     end: Offset,
-    /// Its last batch, until the source has returned the same.
+    /// The log's last batch, until the source has returned the same.
     unconfirmed: Option<BatchHeader>,
     /// The source's log start offset and high watermark in the last response since the partition entered the session.
     source_offsets: Option<Range<Offset>>,
@@ -94,7 +94,7 @@ struct Cursor {
     uncommitted: (Offset, usize),
     /// The start of the source, if it lies beyond the end and the log keeps its records. Fetches continue there.
     gap_end: Option<Offset>,
-    /// The header of a batch behind a gap, until the source has returned the same for the last offset that it claims.
+    /// The header of a batch after a gap, until the source has returned the same for the last offset that it claims.
     doubted: Option<[u8; BatchHeader::SIZE_BYTES]>,
 }
 
@@ -107,7 +107,7 @@ struct LanePartition {
     /// The number of errors in a row.
     errors: u32,
     fetch_size: FetchSize,
-    /// Its end at the last sweep, if the source had more then.
+    /// The end of the log at the last sweep, if the source had more then.
     behind_at: Option<Offset>,
     /// The header of the last batch that the source has not returned for the offsets that it claims.
     misplaced: Option<[u8; BatchHeader::SIZE_BYTES]>,
@@ -126,7 +126,7 @@ pub(super) struct Lane {
     waiting: BTreeMap<PartitionKey, Instant>,
     /// The partitions that may have caused a response which was too large.
     suspects: BTreeSet<PartitionKey>,
-    /// With the size that each partition asks for.
+    /// The fetch session, with the leader epoch, the offset and the size that each partition asks for.
     session: FetchSession<(LeaderEpoch, Offset, i32)>,
     /// Whether partitions have left the session since the last fetch, which the source does not know yet.
     has_departures: bool,
@@ -144,22 +144,20 @@ impl Lane {
         leader: BrokerId,
         assignment: watch::Receiver<Assignment>,
     ) -> Self {
-        let (partitions, by_name, by_source_id, waiting, suspects, session) = Default::default();
-        let swept_at = Instant::now();
         Self {
             shared,
             source,
             leader,
             assignment,
-            partitions,
-            by_name,
-            by_source_id,
-            waiting,
-            suspects,
-            session,
+            partitions: BTreeMap::new(),
+            by_name: BTreeMap::new(),
+            by_source_id: BTreeMap::new(),
+            waiting: BTreeMap::new(),
+            suspects: BTreeSet::new(),
+            session: FetchSession::default(),
             has_departures: false,
             fetches: 0,
-            swept_at,
+            swept_at: Instant::now(),
         }
     }
 
@@ -225,8 +223,9 @@ impl Lane {
             let (held, unchecked): (Vec<_>, Vec<_>) = due
                 .into_iter()
                 .partition(|key| self.partitions[key].cursor.is_some());
-            held.into_iter()
-                .for_each(|key| self.settle(key, Ok(()), now));
+            for key in held {
+                self.settle(key, Ok(()), now);
+            }
 
             if !unchecked.is_empty() {
                 self.compare(&connection, &unchecked).await?;
@@ -251,16 +250,18 @@ impl Lane {
 
     fn follow_assignment(&mut self) {
         let assignment = self.assignment.borrow_and_update().clone();
-        for (key, _) in self.partitions.extract_if(.., |key, partition| {
+        let removed = self.partitions.extract_if(.., |key, partition| {
             assignment.get(key) != Some(&partition.route)
-        }) {
+        });
+        for (key, _) in removed {
             self.waiting.remove(&key);
             self.session.set_position(key, None);
         }
 
         // A new session needs no names of the topics that are gone.
         self.session.reset();
-        (self.by_name, self.by_source_id) = Default::default();
+        self.by_name.clear();
+        self.by_source_id.clear();
 
         for (key, route) in assignment {
             self.by_name
@@ -291,14 +292,15 @@ impl Lane {
             return;
         };
 
-        let offset = step
-            .and_then(|()| partition.fetch_offset())
-            .unwrap_or_else(|error| {
+        let offset = match step.and_then(|()| partition.fetch_offset()) {
+            Ok(offset) => offset,
+            Err(error) => {
                 self.waiting
                     .insert(key, now + BACKOFF.pause_after(partition.errors));
                 partition.on_error(&self.shared, error);
                 None
-            });
+            }
+        };
 
         if offset.is_none() {
             self.waiting.entry(key).or_insert(now + HOLD_INTERVAL);
@@ -354,6 +356,7 @@ impl Lane {
             * shared.image.load().mirrors().all().count().max(1);
         let rate = usize::try_from(config.throttled_rate).unwrap_or(usize::MAX);
         let share_bytes = shared.fetches_bytes.unwrap_or(FETCHES_BYTES).min(rate) / lanes;
+
         let mut request = FetchRequest {
             max_wait_ms: i32::try_from((until - Instant::now()).as_millis()).unwrap_or(0),
             min_bytes: 1,
@@ -407,29 +410,30 @@ impl Lane {
         self.fetches = self.fetches + 1;
         self.has_departures = false;
 
-        // Otherwise, a partition that the response leaves out has not changed.
+        // Unless the fetch was refused, a partition that the response leaves out has not changed.
         let is_refused = !self.session.on_response(&response)
             || (response.throttle_time_ms > 0 && response.responses.is_empty());
+
         let now = Instant::now();
         let mut size_bytes = 0;
         let mut has_moved = false;
         for topic in response.responses {
-            let id = self.by_name.get(topic.topic.as_str()).or_else(|| {
-                self.by_source_id
-                    .get(&TopicId(topic.topic_id))
-                    .filter(|_| has_ids)
-            });
+            let mut id = self.by_name.get(topic.topic.as_str());
+            if id.is_none() && has_ids {
+                id = self.by_source_id.get(&TopicId(topic.topic_id));
+            }
             let Some(&id) = id else { continue };
+
             for answer in topic.partitions {
                 size_bytes += answer.records.as_ref().map_or(0, |records| records.len());
 
                 let key = (id, PartitionIndex(answer.partition_index));
-                if let Some((before, partition)) = self
-                    .session
-                    .position(key)
-                    .zip(self.partitions.get_mut(&key))
+                if let Some(before) = self.session.position(key)
+                    && let Some(partition) = self.partitions.get_mut(&key)
                 {
-                    let step = partition.take(&self.shared, answer, sent_at).await;
+                    let step = partition
+                        .apply_response(&self.shared, answer, sent_at)
+                        .await;
                     self.settle(key, step, now);
                     has_moved |= self
                         .session
@@ -443,10 +447,8 @@ impl Lane {
 
         if !is_refused && now - self.swept_at >= SWEEP_INTERVAL {
             self.swept_at = now;
-            self.sweep(
-                sent_at,
-                size_bytes < request.max_bytes.unsigned_abs() as usize / 2,
-            );
+            let had_room = size_bytes < request.max_bytes.unsigned_abs() as usize / 2;
+            self.sweep(sent_at, had_room);
         }
 
         if response.throttle_time_ms > 0 && now - self.swept_at >= THROTTLED_MAX {
@@ -480,11 +482,8 @@ impl Lane {
                 &mut partition.behind_at,
                 (*end < source.end).then_some(*end),
             );
-            if let Some((epoch, offset, _)) = self
-                .session
-                .position(*key)
-                .filter(|_| had_room && before == Some(*end))
-            {
+            let is_starved = had_room && before == Some(*end);
+            if is_starved && let Some((epoch, offset, _)) = self.session.position(*key) {
                 partition.fetch_size.on_starved(Instant::now());
                 self.session
                     .set_position(*key, Some((epoch, offset, partition.fetch_size.bytes())));
@@ -503,15 +502,15 @@ impl LanePartition {
 
         let is_corrupt =
             matches!(error, CopyError::Refused(code) if code == ErrorCode::CorruptMessage.code());
-        if let Some(cursor) = self
-            .cursor
-            .as_ref()
-            .filter(|_| is_corrupt && self.errors >= CORRUPT_ATTEMPTS)
+        if is_corrupt
+            && self.errors >= CORRUPT_ATTEMPTS
+            && let Some(cursor) = &self.cursor
         {
             error = CopyError::Failed(Failure::unreadable(cursor.end, "cannot read its records"));
         }
 
-        (self.cursor, self.errors) = (None, self.errors.saturating_add(1));
+        self.cursor = None;
+        self.errors = self.errors.saturating_add(1);
         shared.needs_leaders.notify_one();
 
         let problem = match error {

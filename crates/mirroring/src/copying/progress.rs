@@ -6,11 +6,11 @@ use dohle_model::Offset;
 use dohle_protocol::ErrorCode;
 use tokio::time::Instant;
 
-/// A partition with all known records has no lag as long as the source has confirmed that so recently.
+/// A partition with all known records has no lag as long as the source has confirmed that within this time.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
-/// A log start offset waits so long for the copy of the groups' offsets. The disk would fill otherwise.
+/// How long a log start offset waits for the copy of the groups' offsets at most. The disk would fill otherwise.
 const START_DELAY_MAX: Duration = Duration::from_hours(1);
-/// A partition that is behind and gets no records for so long is reported.
+/// How long a partition may lag without getting records before that is reported.
 const STANDSTILL_MAX: Duration = Duration::from_mins(2);
 
 /// The state of a mirror partition on its leader.
@@ -50,7 +50,7 @@ impl Problem {
 pub(super) struct Progress {
     source_end: Option<Offset>,
     confirmed_at: Option<Instant>,
-    /// The log has all records that the source had then.
+    /// A time at which the source had no record that the log lacks.
     complete_at: Option<Instant>,
     /// An end of the source that the log has yet to reach, and its time.
     target: Option<(Offset, Instant)>,
@@ -68,7 +68,7 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// A new epoch may begin with another log, so it inherits only the source's end.
+    /// The progress of a new epoch. That may begin with another log, so it inherits only the source's end.
     pub(super) fn after(source_end: Option<Offset>) -> Self {
         Self {
             source_end,
@@ -84,7 +84,7 @@ impl Progress {
         self.complete_at.is_some()
     }
 
-    /// Every tombstone and marker that the log needs and lacks became removable after this time.
+    /// A time after which every tombstone and marker that the log needs and lacks became removable.
     pub(super) fn consistent_at(&self) -> Option<Instant> {
         self.complete_at.max(self.empty_at)
     }
@@ -125,9 +125,12 @@ impl Progress {
     ) -> Option<Offset> {
         let (pending, since) = *self.pending_start.get_or_insert((start, now));
         let is_due = offsets_read_at > Some(since) || now - since >= START_DELAY_MAX;
-        self.pending_start
-            .take_if(|_| is_due)
-            .map(|_| pending.min(start))
+        if !is_due {
+            return None;
+        }
+
+        self.pending_start = None;
+        Some(pending.min(start))
     }
 
     pub(super) fn status(&self, end: Offset, now: Instant) -> PartitionStatus {
@@ -149,7 +152,7 @@ impl Progress {
             problem: self.problem.clone().map(|problem| match problem {
                 Problem::Transient(text) => text,
                 Problem::TopicDeleted => {
-                    "The source has deleted this topic, or created it anew.".to_owned()
+                    "The source has deleted this topic, or created it again.".to_owned()
                 }
             }),
             is_topic_deleted: self.problem == Some(Problem::TopicDeleted),

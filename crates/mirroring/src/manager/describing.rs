@@ -48,26 +48,34 @@ impl MirrorManager {
             response
                 .mirrors
                 .push(describe_mirror(image, definition, view.as_ref()));
-            views.extend(view.map(|view| (&definition.name, view)));
+            if let Some(view) = view {
+                views.insert(&definition.name, view);
+            }
         }
 
         for (id, mirrored) in mirrors
             .topics()
             .filter(|(_, topic)| is_wanted(&topic.mirror_name))
         {
-            let (Some(topic), view) = (image.topic_by_id(id), views.get(&mirrored.mirror_name))
-            else {
+            let Some(topic) = image.topic_by_id(id) else {
                 continue;
             };
+            let view = views.get(&mirrored.mirror_name);
 
             let counting =
                 view.filter(|view| view.is_coordinator && mirrored.state == MirrorState::Stopped);
             let uncopied = counting
                 .and_then(|view| view.local.status.lock().uncopied_records.get(&id).copied());
-            let indexes = topic
-                .partitions()
-                .map(|(index, _)| index)
-                .take_while(|_| include_partitions);
+
+            let partitions = if include_partitions {
+                topic
+                    .partitions()
+                    .filter_map(|(index, _)| self.describe_partition(image, topic, index, view))
+                    .collect()
+            } else {
+                Vec::new()
+            };
+
             response.topics.push(DescribedTopic {
                 name: topic.name.to_string(),
                 topic_id: id.0,
@@ -82,9 +90,7 @@ impl MirrorManager {
                 partition_count: i32::try_from(topic.partition_count()).unwrap_or(i32::MAX),
                 mirrored_end_sum: mirrored.mirrored_end_sum,
                 uncopied_records: uncopied.unwrap_or(-1),
-                partitions: indexes
-                    .filter_map(|index| self.describe_partition(image, topic, index, view))
-                    .collect(),
+                partitions,
             });
         }
 

@@ -10,7 +10,7 @@ use super::{COPIES_MAX, SyncError};
 pub(super) const ANY: &str = "*";
 /// The limit of the names, principals and hosts of all copied ACLs together.
 const TEXT_BYTES_MAX: usize = 16 << 20;
-/// A round gives up when it has looked at so many times as much as it may copy.
+/// A round gives up when it has looked at this many times as much as it may copy.
 const EFFORT_FACTOR: usize = 10;
 
 /// One name, or all with a prefix. The prefix of `*` is empty.
@@ -99,7 +99,7 @@ impl Volume {
         }
     }
 
-    /// Checks it against a multiple of what a mirror may copy.
+    /// Checks the volume against a multiple of what a mirror may copy.
     pub(super) fn check(self, factor: usize) -> Result<(), SyncError> {
         if self.count > factor * COPIES_MAX || self.text_bytes > factor * TEXT_BYTES_MAX {
             return Err(SyncError::TooManyAcls {
@@ -113,9 +113,9 @@ impl Volume {
 /// The ACLs that a mirror is to have. New ones that do not fit are omitted, so that revocations still follow.
 pub(super) struct WantedAcls<'a> {
     pub(super) acls: BTreeSet<Acl>,
-    /// Those among them that this cluster has, and that follow the source from now on.
+    /// The wanted ACLs that this cluster already has, and that follow the source from now on.
     pub(super) adopted: BTreeSet<Acl>,
-    /// The kinds of which some did not fit.
+    /// The permissions of which some ACLs did not fit.
     pub(super) omitted: BTreeSet<Permission>,
     copied: &'a BTreeSet<Acl>,
     stored: Volume,
@@ -125,14 +125,13 @@ pub(super) struct WantedAcls<'a> {
 impl<'a> WantedAcls<'a> {
     pub(super) fn new(copied: &'a BTreeSet<Acl>) -> Self {
         let stored = copied.iter().fold(Volume::default(), Volume::with);
-        let (acls, adopted, omitted, offered) = Default::default();
         Self {
-            acls,
-            adopted,
-            omitted,
+            acls: BTreeSet::new(),
+            adopted: BTreeSet::new(),
+            omitted: BTreeSet::new(),
             copied,
             stored,
-            offered,
+            offered: Volume::default(),
         }
     }
 

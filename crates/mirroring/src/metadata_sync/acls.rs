@@ -4,7 +4,7 @@
 //! unchanged only if all those names belong to the mirror. Otherwise each mirror topic among them gets one of its own.
 //! A topic that no longer follows the source keeps the ACLs that it had.
 //!
-//! An ACL that is here already is narrowed only if that lets nobody in. So a denial stays as long as the source has it,
+//! An ACL that is here already is narrowed only if that lets no one in. So a denial stays as long as the source has it,
 //! and with `allow.everyone.if.no.acl.found` a grant does, too, because it keeps everyone else out.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,26 +31,26 @@ pub(super) struct AclChanges {
     pub(super) added_grants: Vec<ChangedCopy>,
     pub(super) removed_grants: Vec<ChangedCopy>,
     pub(super) removed_denials: Vec<ChangedCopy>,
-    /// The kinds of which some are missing here for lack of room.
+    /// The permissions of which some ACLs are missing here for lack of room.
     pub(super) omitted: BTreeSet<Permission>,
     /// The number of grants on mirror topics that the source lacks, and that the mirror has not added.
     pub(super) own_grant_count: usize,
-    /// Those with a copied grant afterwards.
+    /// The principals that have a copied grant afterwards.
     pub(super) principals: BTreeSet<String>,
 }
 
 /// The topics of this cluster, by what they are to the mirror.
 #[derive(Default)]
 struct Topics<'a> {
-    /// They follow the source, or are about to be created.
+    /// The topics that follow the source, or are about to be created.
     mirrored: BTreeSet<Names<'a>>,
-    /// Those among them that the source has once copied from here.
+    /// The mirrored topics that the source has once copied from here.
     reversed: BTreeSet<Names<'a>>,
-    /// They are stopped, or the source no longer has them.
+    /// The topics that are stopped, or that the source no longer has.
     detached: BTreeSet<Names<'a>>,
-    /// The stopped ones among these.
+    /// The detached topics that are stopped.
     stopped: BTreeSet<Names<'a>>,
-    /// They never were part of the mirror.
+    /// The topics that never were part of the mirror.
     foreign: BTreeSet<Names<'a>>,
 }
 
@@ -124,7 +124,7 @@ fn is_for_topics(acl: &&Acl) -> bool {
 }
 
 impl Round<'_> {
-    /// `None` if the ACLs cannot follow the source. `mirrored` names the topics that do.
+    /// The changes of ACLs, or `None` if they cannot follow the source. `mirrored` names the topics that do.
     pub(super) fn acl_changes(
         &mut self,
         described: Result<Option<Vec<DescribeAclsResource>>, SyncError>,
@@ -163,17 +163,18 @@ impl Round<'_> {
         );
     }
 
-    /// Where this cluster cannot express an ACL, it leaves out a grant, and makes a denial wider.
+    /// The source's ACLs as this cluster can store them. Where it cannot express an ACL, it leaves out a grant, and
+    /// makes a denial wider.
     fn storable_acls(
         &mut self,
         resources: Vec<DescribeAclsResource>,
     ) -> Result<BTreeSet<Acl>, SyncError> {
         let mut storable = BTreeSet::new();
         let mut volume = Volume::default();
-        for (named, entry) in resources
+        let entries = resources
             .iter()
-            .flat_map(|named| named.acls.iter().map(move |entry| (named, entry)))
-        {
+            .flat_map(|named| named.acls.iter().map(move |entry| (named, entry)));
+        for (named, entry) in entries {
             let (Some(resource), Some(operation)) = (
                 ResourceType::from_code(named.resource_type),
                 Operation::from_code(entry.operation),
@@ -187,8 +188,11 @@ impl Round<'_> {
 
             let permission =
                 Permission::from_code(entry.permission_type).ok_or(SyncError::UnknownPermission)?;
-            let pattern = PatternType::from_code(named.pattern_type)
-                .filter(|_| !named.resource_name.is_empty());
+            let pattern = if named.resource_name.is_empty() {
+                None
+            } else {
+                PatternType::from_code(named.pattern_type)
+            };
             let name = named.resource_name.clone();
             let principal = entry.principal.clone();
             let host = entry.host.clone();
@@ -221,7 +225,7 @@ impl Round<'_> {
                 continue;
             }
 
-            // It matches no client at the source either.
+            // Such an ACL matches no client at the source either.
             if acl.host.is_empty() || !acl.principal.contains(':') {
                 self.report_left_out(&copy, "its principal or host is invalid");
                 continue;
@@ -269,35 +273,29 @@ impl Round<'_> {
             mirrored: mirrored.iter().map(|it| Names::one(it)).collect(),
             ..Topics::default()
         };
-        for topic in image
+        let others = image
             .topics()
-            .filter(|it| !it.name.is_internal() && !mirrored.contains(it.name.as_str()))
-        {
+            .filter(|it| !it.name.is_internal() && !mirrored.contains(it.name.as_str()));
+        for topic in others {
             let entry = image
                 .mirrors()
                 .topic(topic.id)
                 .filter(|entry| entry.mirror_name == self.target.name);
             let name = Names::one(topic.name.as_str());
-            if entry.is_some() {
-                &mut topics.detached
-            } else {
-                &mut topics.foreign
-            }
-            .insert(name);
+            let Some(entry) = entry else {
+                topics.foreign.insert(name);
+                continue;
+            };
 
-            topics.stopped.extend(
-                entry
-                    .filter(|entry| !entry.state.follows_source())
-                    .map(|_| name),
-            );
+            topics.detached.insert(name);
+            if !entry.state.follows_source() {
+                topics.stopped.insert(name);
+            }
         }
 
         // A team that has moved may delete its topic, and create it again.
-        for name in image
-            .mirrors()
-            .moved_topics(self.target.name)
-            .map(Names::one)
-        {
+        let moved = image.mirrors().moved_topics(self.target.name);
+        for name in moved.map(Names::one) {
             topics.foreign.remove(&name);
             topics.detached.insert(name);
             topics.stopped.insert(name);
@@ -322,6 +320,7 @@ impl Round<'_> {
         });
 
         let copied: BTreeSet<Acl> = copies.collect();
+
         // What an operator has removed stays noted as a copy, and comes back neither whole nor in parts.
         let was_copied = |acl: &Acl| {
             // What is removed after another mirror, such as a trial, must not leave the topics of this one unprotected.
@@ -348,7 +347,6 @@ impl Round<'_> {
             omitted,
             ..
         } = wanted;
-
         wanted.extend(revoked.iter().cloned());
 
         for acl in wanted.iter().filter(|acl| is_revoked(acl)) {
@@ -362,13 +360,9 @@ impl Round<'_> {
         }
 
         let mut own_grant_count = 0;
-        // After a reversal, these may have been removed in the other cluster.
-        for acl in image
-            .acls()
-            .iter()
-            .map(|(_, acl)| acl)
-            .filter(is_for_topics)
-        {
+        // After a reversal, the ACLs that only this cluster has may have been removed in the other cluster.
+        let present = image.acls().iter().map(|(_, acl)| acl);
+        for acl in present.filter(is_for_topics) {
             let concerned = if is_denial(acl) {
                 &topics.reversed
             } else {
@@ -409,6 +403,7 @@ impl Round<'_> {
             key: MirrorCopy::Acl(acl.clone()).key(),
             value,
         };
+
         let added = |denies| {
             let missing = wanted
                 .iter()
@@ -551,9 +546,9 @@ impl Round<'_> {
             }
 
             let narrowed = names.select(parts).map(|part| part.narrow(acl));
-            narrowed
-                .filter(|part| !restores(part))
-                .try_for_each(|part| wanted.insert(part))?;
+            for part in narrowed.filter(|part| !restores(part)) {
+                wanted.insert(part)?;
+            }
 
             if !names.includes_any(parts) {
                 self.findings.add(
@@ -654,20 +649,23 @@ impl Round<'_> {
         }
 
         for acl in removed {
-            Names::of(acl)
-                .select(&topics.detached)
-                .try_for_each(|topic| wanted.insert(topic.narrow(acl)))?;
+            for topic in Names::of(acl).select(&topics.detached) {
+                wanted.insert(topic.narrow(acl))?;
+            }
 
-            for topic in Names::of(acl).select(if topics.has_moved(acl) {
+            let dependent = if topics.has_moved(acl) {
                 &topics.foreign
             } else {
                 &opened
-            }) {
+            };
+            for topic in Names::of(acl).select(dependent) {
                 wanted.insert(topic.narrow(acl))?;
+
                 // The topic's own grant outlasts the source's ACLs, so the denials that limit it must, too.
                 let covering = present.for_resource(ResourceType::Topic, topic.start);
-                let mut denials = covering.filter(|it| is_denial(it) && copied.contains(it));
-                denials.try_for_each(|denial| wanted.insert(topic.narrow(denial)))?;
+                for denial in covering.filter(|it| is_denial(it) && copied.contains(it)) {
+                    wanted.insert(topic.narrow(denial))?;
+                }
             }
         }
 
@@ -711,13 +709,13 @@ impl Round<'_> {
         let group_grants = source
             .iter()
             .filter(|acl| acl.resource == ResourceType::Group && !is_denial(acl));
-
         let group_grants: BTreeSet<_> = group_grants.map(Names::of).collect();
         let mut missing_denials = MissingDenials::default();
         let (denials, grants): (Vec<_>, Vec<_>) = source
             .iter()
             .filter(|acl| !is_for_topics(acl))
             .partition(|acl| is_denial(acl));
+
         for acl in denials.into_iter().chain(grants) {
             let names = Names::of(acl);
             let is_new = !present.contains(acl);
@@ -760,17 +758,19 @@ impl Round<'_> {
         }
 
         if !missing_denials.0.is_empty() {
-            // It may be meant to replace one of these.
-            let mut denials = copied
+            // A missing denial may be meant to replace one of the copied ones.
+            let denials = copied
                 .iter()
                 .filter(|acl| !is_for_topics(acl) && is_denial(acl) && present.contains(acl));
-            denials.try_for_each(|acl| wanted.insert(acl.clone()))?;
+            for acl in denials {
+                wanted.insert(acl.clone())?;
+            }
         }
 
-        for acl in copied
+        let of_moved_users = copied
             .iter()
-            .filter(|acl| !is_for_topics(acl) && has_moved(acl) && present.contains(acl))
-        {
+            .filter(|acl| !is_for_topics(acl) && has_moved(acl) && present.contains(acl));
+        for acl in of_moved_users {
             if !wanted.acls.contains(acl) {
                 let copy = MirrorCopy::Acl(acl.clone());
                 let message = format!(

@@ -109,6 +109,7 @@ impl Round<'_> {
             .copies()
             .filter(|copy| has_stopped && is_gone(copy) && copy.value_in(image).is_some())
             .collect();
+
         for copy in &kept {
             let message = format!(
                 "The {copy} stays until you remove it here, because its clients may have moved."
@@ -125,7 +126,7 @@ impl Round<'_> {
         kept
     }
 
-    /// `was_read` tells whether `wanted` would have an earlier copy if the source still had it.
+    /// The changes that lead to `wanted`. `was_read` says whether that would have an earlier copy if the source did.
     fn differences(
         &mut self,
         wanted: BTreeMap<MirrorCopy, String>,
@@ -179,10 +180,10 @@ impl Round<'_> {
 }
 
 fn quota_values(entries: Vec<EntryData>) -> Result<BTreeMap<MirrorCopy, String>, SyncError> {
-    /// A user and a client id.
+    /// The most parts of an entity: a user and a client id.
     const PARTS_MAX: usize = 2;
 
-    /// Kafka has four for one entity. Each gets a copy of the entity's names.
+    /// The most limits of one entity. Kafka has four, and each gets a copy of the entity's names.
     const LIMITS_MAX: usize = 16;
 
     let mut values = BTreeMap::new();

@@ -14,7 +14,7 @@ pub(crate) struct Finding {
     pub(crate) severity: MirrorSeverity,
     /// The topic that a reader of the message must be allowed to describe.
     pub(crate) topic: Option<String>,
-    /// The same for a group.
+    /// The group that a reader of the message must be allowed to describe.
     pub(crate) group: Option<String>,
     pub(crate) message: String,
 }

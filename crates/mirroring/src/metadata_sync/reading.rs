@@ -51,7 +51,7 @@ pub(crate) async fn read_source_mirrors(
     if_supported(source.ask(None, &DescribeMirrorsRequest::default()).await)
 }
 
-/// The responses are large, so the caller takes them one by one.
+/// Reads the settings of topics. The responses are large, so the caller takes them one by one.
 pub(super) fn topic_configs(source: &SourceCluster, names: Vec<String>) -> ConfigAnswers<'_> {
     configs(source, TOPIC, names)
 }
@@ -66,16 +66,11 @@ fn configs(source: &SourceCluster, resource_type: i8, names: Vec<String>) -> Con
         .map(resource)
         .chunks(RESOURCES_PER_REQUEST)
         .map(move |resources| async move {
-            let answer = source
-                .ask(
-                    None,
-                    &DescribeConfigsRequest {
-                        resources,
-                        ..Default::default()
-                    },
-                )
-                .await;
-
+            let request = DescribeConfigsRequest {
+                resources,
+                ..Default::default()
+            };
+            let answer = source.ask(None, &request).await;
             answer
                 .map(|response| response.results)
                 .map_err(SyncError::from)
@@ -96,7 +91,7 @@ pub(super) fn described(
     }
 }
 
-/// `None` if the source has no authorizer.
+/// Reads all ACLs. `None` if the source has no authorizer.
 pub(super) async fn acls(
     source: &SourceCluster,
 ) -> Result<Option<Vec<DescribeAclsResource>>, SyncError> {
@@ -136,13 +131,10 @@ pub(super) async fn group_configs(
     mut groups: BTreeSet<String>,
 ) -> Result<GroupConfigs, SyncError> {
     // Settings of groups came with Kafka 4.0, and so did this version.
-    let version = if_supported(
-        source
-            .version_of::<ConsumerGroupDescribeRequest>(None)
-            .await,
-    );
-
-    if version? < Some(1) {
+    let version = source
+        .version_of::<ConsumerGroupDescribeRequest>(None)
+        .await;
+    if if_supported(version)? < Some(1) {
         return Ok(GroupConfigs::new());
     }
 
@@ -195,11 +187,8 @@ pub(super) async fn group_configs(
 
 /// The groups with settings. Before Kafka 4.1, or without the right to list them, those to which settings can apply.
 async fn configured_groups(source: &SourceCluster) -> Result<Vec<String>, SyncError> {
-    if source
-        .version_of::<ListConfigResourcesRequest>(None)
-        .await
-        .is_ok_and(|version| version >= 1)
-    {
+    let version = source.version_of::<ListConfigResourcesRequest>(None).await;
+    if version.is_ok_and(|version| version >= 1) {
         let request = ListConfigResourcesRequest {
             resource_types: vec![GROUP],
         };

@@ -12,7 +12,7 @@ use dohle_protocol::mirrors::MirrorSeverity::{Error, Note, Warning};
 
 use super::Round;
 
-/// Like the settings of retention, it is stored even if it equals our default, since a later one could remove records.
+/// A setting that is stored even if it equals our default, like those of retention: a later one could remove records.
 const COMPACTION_LAG: &str = "min.compaction.lag.ms";
 /// Kafka 3.6 has split this setting into the next two, and 4.0 has removed it.
 const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
@@ -22,7 +22,7 @@ const TIMESTAMP_LIMITS: [&str; 2] = [
 ];
 /// Stands for no limit where a time is added to the setting.
 const CENTURY_MS: &str = "3155760000000";
-/// The copied settings are numbers and a few words.
+/// The longest value that is copied. The copied settings are numbers and a few words.
 const VALUE_BYTES_MAX: usize = 100;
 
 impl Round<'_> {
@@ -37,10 +37,11 @@ impl Round<'_> {
         let entry = image
             .topic(topic)
             .and_then(|topic| image.mirrors().topic(topic.id));
+
         let mut described = with_current_names(configs);
-        described
-            .iter_mut()
-            .for_each(|(name, (value, _))| translate(name, value));
+        for (name, (value, _)) in &mut described {
+            translate(name, value);
+        }
 
         // A source that hides its retention must not bring this cluster's default into force.
         let is_gone = |name: &&String| {
@@ -63,7 +64,7 @@ impl Round<'_> {
         {
             self.findings.add(
                 Warning,
-                format!("The source does not tell {name} of some topics, so it is not copied."),
+                format!("The source does not report {name} of some topics, so it is not copied."),
             );
         }
 
@@ -137,13 +138,11 @@ impl Round<'_> {
 
     fn differs_from_default(&self, name: &str, value: &str) -> bool {
         let defaults = &self.target.config.topic_defaults;
-        TopicConfig::resolve(
-            defaults,
-            &BTreeMap::from([(name.to_owned(), value.to_owned())]),
-        ) != *defaults
+        let overrides = BTreeMap::from([(name.to_owned(), value.to_owned())]);
+        TopicConfig::resolve(defaults, &overrides) != *defaults
     }
 
-    /// Reports a setting that is not copied, unless nobody has set it at the source.
+    /// Whether a setting is copied. One that is not is reported, unless it has its default at the source.
     fn is_copied(&mut self, topic: &str, name: &str, value: &str, origin: i8) -> bool {
         let is_set = origin != ConfigSource::Default.code();
 

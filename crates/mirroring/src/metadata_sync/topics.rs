@@ -17,13 +17,13 @@ use super::{BATCH_SIZE, Round};
 /// The topics of the source that concern a mirror.
 #[derive(Default)]
 pub(super) struct Selection {
-    /// Those that are created or updated now, without their settings.
+    /// The topics that are created or updated now, without their settings.
     pub(super) active: BTreeMap<String, CopiedTopic>,
-    /// These, and those that are paused.
+    /// The names of the active topics, and of the paused ones.
     pub(super) mirrored: BTreeSet<String>,
 }
 
-/// Sources before Kafka 2.8 have no ids, and get some when they are upgraded.
+/// Whether two ids may be of one topic. Sources before Kafka 2.8 have no ids, and get some when they are upgraded.
 pub(super) fn may_be_same(id: Uuid, other: Uuid) -> bool {
     id == other || id.is_zero() || other.is_zero()
 }
@@ -73,12 +73,8 @@ impl Round<'_> {
                 continue;
             };
 
-            if self
-                .target
-                .image
-                .mirrors()
-                .has_moved(self.target.name, name)
-            {
+            let mirrors = self.target.image.mirrors();
+            if mirrors.has_moved(self.target.name, name) {
                 let message = format!(
                     "The topic {name} is not copied anew, because it was stopped before its deletion here."
                 );
@@ -218,9 +214,9 @@ pub(super) fn batches(topics: Vec<CopiedTopic>) -> Vec<Vec<CopiedTopic>> {
     let mut room = 0;
     for topic in topics {
         let size = 2 + partition_count(&topic) + topic.configs.len();
-        match batches.last_mut().filter(|_| size <= room) {
-            Some(batch) => batch.push(topic),
-            None => {
+        match batches.last_mut() {
+            Some(batch) if size <= room => batch.push(topic),
+            _ => {
                 batches.push(vec![topic]);
                 room = BATCH_SIZE;
             }

@@ -118,6 +118,7 @@ impl SourceConnection {
         let mut reader = Reader::new(&body).with_elements_max(self.options.elements_max);
         let mut response =
             Q::Response::decode(&mut reader, version).map_err(|error| self.error(&error.into()))?;
+
         if let Some(Ok(time_ms @ 1..)) = response
             .throttle_time_ms_mut()
             .map(|time_ms| u64::try_from(*time_ms))
@@ -155,7 +156,7 @@ impl SourceConnection {
         }
     }
 
-    /// A broker does not read from a connection while it throttles it.
+    /// Whether a response is overdue. Throttle times do not count, because a broker does not read during them.
     fn is_silent(&self) -> bool {
         let Pace {
             throttled_until,

@@ -72,7 +72,7 @@ impl Dialer {
         &self.options.config
     }
 
-    /// `broker` is the one that the address should lead to, unless any will do.
+    /// Opens a connection. `broker` is the one that the address should lead to, unless any will do.
     pub(super) async fn open(
         &self,
         address: Address,
@@ -86,6 +86,7 @@ impl Dialer {
         let identity = &timeout(patience, self.identity())
             .await
             .map_err(stalled)??;
+
         let failure =
             |error: CallError| SourceError::of_call(&error, &shown(address), &*identity.protection);
         identity
@@ -195,7 +196,6 @@ impl Dialer {
             silence_max: config.request_timeout,
             elements_max,
         };
-
         let connection = SourceConnection::new(client, options);
         self.check_cluster(&connection, address)
             .await
@@ -209,10 +209,8 @@ impl Dialer {
         connection: &SourceConnection,
         address: String,
     ) -> Result<(), SourceError> {
-        if !connection
-            .version_of::<MetadataRequest>()
-            .is_ok_and(|version| version >= METADATA_VERSION_MIN)
-        {
+        let version = connection.version_of::<MetadataRequest>();
+        if !version.is_ok_and(|version| version >= METADATA_VERSION_MIN) {
             // Callers take `Unsupported` to mean that the source lacks their API, and go on without it.
             return Err(SourceError::Malformed(format!(
                 "{address} is not a broker of Kafka 2.3 or later"
@@ -246,7 +244,8 @@ impl Dialer {
     }
 }
 
-/// For errors of the handshakes. A listener that expects TLS, a certificate or a login just closes the connection.
+/// Adds advice to an error of the handshakes. A listener that expects TLS, a certificate or a login just closes the
+/// connection.
 fn with_advice(error: SourceError) -> SourceError {
     match error {
         SourceError::Unreachable(reason) | SourceError::Unsupported(reason) => {

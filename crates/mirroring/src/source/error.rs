@@ -44,7 +44,7 @@ pub enum SourceError {
     OtherCluster {
         /// The host and port.
         address: String,
-        /// The id that it reports.
+        /// The cluster id that the broker at this address reports.
         found: String,
         /// The id of the source.
         expected: String,

@@ -21,10 +21,8 @@ pub(super) fn adopt_later_leaders(own: &mut MetadataResponse, other: MetadataRes
             .map(|it| (it.partition_index, it))
             .collect();
 
-        for partition in topics
-            .remove(&(topic.name.clone(), topic.topic_id))
-            .unwrap_or_default()
-        {
+        let of_other = topics.remove(&(topic.name.clone(), topic.topic_id));
+        for partition in of_other.unwrap_or_default() {
             if partitions
                 .get(&partition.partition_index)
                 .is_none_or(|it| it.leader_epoch < partition.leader_epoch)

@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 
-const FIRST_PAUSE: Duration = Duration::from_secs(5);
-const PAUSE_MAX: Duration = Duration::from_secs(300);
+const FIRST_DELAY: Duration = Duration::from_secs(5);
+const DELAY_MAX: Duration = Duration::from_secs(300);
 /// For this time after a success, logins run side by side.
 const PROOF_TIME: Duration = Duration::from_secs(10);
 
@@ -39,7 +39,7 @@ pub(super) struct LoginGate {
 }
 
 impl LoginGate {
-    /// Fails during a pause.
+    /// Fails while logins are paused after a refusal.
     pub(super) fn check(&self) -> Result<(), LoginError> {
         match &*self.verdict.lock() {
             Verdict::Refused {
@@ -62,7 +62,7 @@ impl LoginGate {
         let mut verdict = self.verdict.lock();
         let mut backoff = match *verdict {
             Verdict::Refused { backoff, .. } => backoff,
-            _ => Backoff::new(FIRST_PAUSE, PAUSE_MAX),
+            _ => Backoff::new(FIRST_DELAY, DELAY_MAX),
         };
 
         // Logins that ran side by side count once.
@@ -80,7 +80,7 @@ impl LoginGate {
 }
 
 /// The account on one connection. It takes its turn only once the broker has answered ApiVersions, so that a silent
-/// one holds up nobody.
+/// one holds up no other login.
 #[derive(Debug)]
 pub(super) struct GatedLogin {
     account: Arc<dyn Credentials>,

@@ -47,7 +47,7 @@ pub trait Protection: Any + Send + Sync + Debug {
     }
 }
 
-/// For networks without encryption and logins. It refuses settings that ask for them.
+/// The security of networks without encryption and logins. It refuses settings that ask for them.
 #[derive(Clone, Copy, Debug)]
 pub struct Plaintext;
 
@@ -59,9 +59,10 @@ impl SourceSecurity for Plaintext {
         settings: &'a MirrorSecurity,
         former: Option<Arc<dyn Protection>>,
     ) -> BoxFuture<'a, Result<Arc<dyn Protection>, String>> {
-        let loaded = match settings.has_tls || settings.has_login {
-            true => Err("this network has only security.protocol=PLAINTEXT".to_owned()),
-            false => Ok(former.unwrap_or_else(|| Arc::new(Self))),
+        let loaded = if settings.has_tls || settings.has_login {
+            Err("this network has only security.protocol=PLAINTEXT".to_owned())
+        } else {
+            Ok(former.unwrap_or_else(|| Arc::new(Self)))
         };
         Box::pin(std::future::ready(loaded))
     }

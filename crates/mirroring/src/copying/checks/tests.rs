@@ -158,7 +158,7 @@ fn single_gap_is_no_sign_of_compaction() {
     assert!(looks_compacted(&batches, Offset(7)) && !looks_compacted(&batches, Offset(10)));
 
     let found = |end| {
-        batch_behind_gap(&batches, Offset(end)).map(|(position, it)| (position, it.base_offset))
+        batch_after_gap(&batches, Offset(end)).map(|(position, it)| (position, it.base_offset))
     };
     assert_eq!(
         [found(7), found(10)],

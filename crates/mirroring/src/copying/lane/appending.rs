@@ -21,11 +21,11 @@ use crate::copying::checks::{
 };
 use crate::copying::{LedPartition, Shared};
 
-/// A leader that ran further ahead would drive slower followers out of the ISR.
+/// How far a leader may run ahead of the high watermark. More would drive slower followers out of the ISR.
 const UNCOMMITTED_BYTES_MAX: usize = 64 << 20;
-/// A batch that arrives damaged so often in a row is damaged at the source, and not on its way.
+/// A batch that arrives damaged this many times in a row is damaged at the source, and not on its way.
 const DAMAGED_ATTEMPTS: u32 = 4;
-/// A leader logs so many gaps in its epoch. A topic that was once compacted may have millions.
+/// The most gaps that a leader logs in its epoch. A topic that was once compacted may have millions.
 const LOGGED_GAPS_MAX: usize = 10;
 
 impl LanePartition {
@@ -51,13 +51,13 @@ impl LanePartition {
             .and_then(|it| BatchHeader::decode(&it).ok())
             .map(|it| Offset(it.last_offset()));
 
-        Ok(cursor.gap_end.or(doubted).or(Some(
-            cursor.end.plus(-i64::from(cursor.unconfirmed.is_some())),
-        )))
+        // An unconfirmed last batch is fetched again, so that it can be compared.
+        let next = cursor.end.plus(-i64::from(cursor.unconfirmed.is_some()));
+        Ok(Some(cursor.gap_end.or(doubted).unwrap_or(next)))
     }
 
     /// Applies the answer to a fetch that was sent at `sent_at`.
-    pub(super) async fn take(
+    pub(super) async fn apply_response(
         &mut self,
         shared: &Shared,
         answer: PartitionData,
@@ -83,6 +83,7 @@ impl LanePartition {
             led.partition.config().cleanup_policy.compact
                 || !led.partition.config().cleanup_policy.delete
         };
+
         let fetched = answer.records.unwrap_or_default();
         let Some(mut records) = cursor.new_records(fetched, source_end, may_compact)? else {
             return Ok(());
@@ -154,7 +155,8 @@ impl LanePartition {
                 found = (0, Some(BatchObstacle::Malformed))
             }
             Some((0, _)) if doubted.is_none() => {
-                (cursor.doubted, found) = (records.first_chunk().copied(), (0, None))
+                cursor.doubted = records.first_chunk().copied();
+                found = (0, None);
             }
             Some((position @ 1.., _)) => found = (position, None),
             _ => {}
@@ -168,7 +170,7 @@ impl LanePartition {
             (0, None) => {}
             (0, Some(obstacle)) => {
                 cursor.end = led
-                    .meet(
+                    .handle_obstacle(
                         shared,
                         cursor.end,
                         obstacle,
@@ -184,7 +186,7 @@ impl LanePartition {
 
                 if let Some((0, next)) = gap {
                     cursor.end = led
-                        .meet_gap(
+                        .handle_gap(
                             shared,
                             cursor.end,
                             Offset(next.base_offset),
@@ -305,15 +307,21 @@ impl LedPartition {
                 .due_start(start, *shared.offsets_read_at.lock(), Instant::now())
         };
 
-        if start > partition.reader().log_start_offset()
-            && copied_topic(&shared.image.load(), partition.key())
-                .is_some_and(MirrorTopic::follows_log_start)
-            && let Some(start) = partition
-                .directory()
-                .is_almost_full()
-                .then_some(start)
-                .or_else(due)
-        {
+        if start <= partition.reader().log_start_offset() {
+            return;
+        }
+        let follows_start = copied_topic(&shared.image.load(), partition.key())
+            .is_some_and(MirrorTopic::follows_log_start);
+        if !follows_start {
+            return;
+        }
+
+        let start = if partition.directory().is_almost_full() {
+            Some(start)
+        } else {
+            due()
+        };
+        if let Some(start) = start {
             let changed = Arc::clone(partition);
             let epoch = *leader_epoch;
             partition
@@ -325,7 +333,7 @@ impl LedPartition {
     }
 
     /// Returns the new end if the obstacle with which `records` begin may be skipped. There were `errors` in a row.
-    async fn meet(
+    async fn handle_obstacle(
         &self,
         shared: &Shared,
         end: Offset,
@@ -335,8 +343,8 @@ impl LedPartition {
         errors: u32,
     ) -> Result<Offset, CopyError> {
         match obstacle {
-            BatchObstacle::OldFormat(behind) => {
-                self.skip_or_fail(shared, end, Failure::old_format(end, behind))
+            BatchObstacle::OldFormat(messages_end) => {
+                self.skip_or_fail(shared, end, Failure::old_format(end, messages_end))
                     .await
             }
             BatchObstacle::LateEpoch => Err(CopyError::Transient(
@@ -344,19 +352,15 @@ impl LedPartition {
             )),
             BatchObstacle::Malformed if errors < DAMAGED_ATTEMPTS => Err(damaged_batch(end)),
             BatchObstacle::Malformed => {
-                self.pass_damage_or_fail(
-                    shared,
-                    end,
-                    records,
-                    Failure::damaged(end, records, source_end),
-                )
-                .await
+                let failure = Failure::damaged(end, records, source_end);
+                self.pass_damage_or_fail(shared, end, records, failure)
+                    .await
             }
         }
     }
 
-    /// The same for an unexplained gap before `batches`, which begin at `next`.
-    async fn meet_gap(
+    /// Like [`Self::handle_obstacle`], for an unexplained gap before `batches`, which begin at `next`.
+    async fn handle_gap(
         &self,
         shared: &Shared,
         end: Offset,
@@ -372,16 +376,12 @@ impl LedPartition {
         }
 
         let has_open_transaction = self.partition.reader().last_stable_offset(end) < end;
-        self.pass_damage_or_fail(
-            shared,
-            end,
-            batches,
-            Failure::gap(end, next, has_open_transaction),
-        )
-        .await
+        let failure = Failure::gap(end, next, has_open_transaction);
+        self.pass_damage_or_fail(shared, end, batches, failure)
+            .await
     }
 
-    /// A topic that was once compacted may also have gaps from damage.
+    /// Logs the gaps that compaction does not explain. A topic that was once compacted may also have gaps from damage.
     fn log_gaps(&self, end: Offset, batches: &[u8]) {
         if self.partition.config().cleanup_policy.compact || shows_compaction(batches) {
             return;
@@ -390,12 +390,11 @@ impl LedPartition {
         let mut progress = self.progress.lock();
         for gap in gaps(batches, end).take(LOGGED_GAPS_MAX - progress.logged_gaps) {
             progress.logged_gaps += 1;
-
             tracing::warn!(
                 topic_partition = %self.partition.topic_partition(),
                 first_offset = gap.start.0,
                 last_offset = gap.end.0 - 1,
-                "the source of a mirror returns no records for these offsets, and the mirror continues behind them. Unless \
+                "the source of a mirror returns no records for these offsets, and the mirror continues after them. Unless \
                  the topic was once compacted, the source has lost them or hides a damaged batch: check its replicas"
             );
         }
@@ -431,13 +430,8 @@ impl LedPartition {
         let time =
             |milliseconds: i64| Duration::from_millis(u64::try_from(milliseconds).unwrap_or(0));
         let stored_age = || {
-            time(
-                shared
-                    .environment
-                    .clock
-                    .now_ms()
-                    .saturating_sub(topic.complete_at_ms),
-            )
+            let now_ms = shared.environment.clock.now_ms();
+            time(now_ms.saturating_sub(topic.complete_at_ms))
         };
 
         let config = self.partition.config();

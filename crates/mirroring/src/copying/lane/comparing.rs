@@ -32,7 +32,7 @@ const EARLIEST: i64 = -2;
 /// A leader in an earlier epoch than that of the last record may only be outdated. These attempts take ten seconds.
 const OUTDATED_LEADER_ATTEMPTS: u32 = 8;
 
-/// Blocks.
+/// Reads the end of a partition's log. Blocks.
 fn log_end(led: &LedPartition, image: &Image) -> Result<LogEnd, CopyError> {
     if led.partition.mirror_epoch() != Some(led.leader_epoch) {
         return Err(CopyError::Transient("The leader is not ready.".to_owned()));
@@ -142,10 +142,10 @@ impl Lane {
             connection.request(&for_epochs),
             connection.request(&for_starts)
         )?;
+
         let key_of = |name: &str, index| Some((*self.by_name.get(name)?, PartitionIndex(index)));
         let mut start_of = BTreeMap::new();
         let mut epoch_of = BTreeMap::new();
-
         for topic in starts.topics {
             start_of.extend(
                 topic
@@ -184,7 +184,7 @@ impl Lane {
                         SourceLog { leader_epoch: partition.source_epoch, start: Offset(start.offset), epoch_end };
                     partition.begin(&self.shared, own, source).await
                 }
-                _ => Err(CopyError::Transient("The source does not tell the offsets of the partition.".to_owned())),
+                _ => Err(CopyError::Transient("The source does not report the offsets of the partition.".to_owned())),
             };
 
             self.settle(key, step, now);
@@ -204,7 +204,6 @@ impl Lane {
             timeout_ms,
             ..ListOffsetsRequest::default()
         };
-
         let mut for_epochs = OffsetForLeaderEpochRequest {
             replica_id: CONSUMER,
             topics: Vec::new(),
@@ -240,7 +239,6 @@ impl Lane {
                 name: name.clone(),
                 partitions: starts,
             });
-
             for_epochs.topics.push(OffsetForLeaderTopic {
                 topic: name,
                 partitions: epochs,
@@ -333,12 +331,12 @@ impl LedPartition {
             Some(None) => {}
             Some(Some(first)) => {
                 failure.message += &format!(
-                    " The source decides anew about the transactions from offset {first} on."
+                    " The source decides again about the transactions from offset {first} on."
                 );
             }
             None => {
                 failure.message +=
-                    " The source decides anew about any transaction that is open there."
+                    " The source decides again about any transaction that is open there."
             }
         }
 

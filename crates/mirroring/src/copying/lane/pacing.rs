@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// An eighth of what Kafka's consumers ask for.
+/// The smallest size that a fetch asks for, which is an eighth of what Kafka's consumers ask for.
 const SIZE_BYTES_MIN: i32 = 128 * 1024;
 /// How long after a fetch without records the size stays as it is. Each further one wastes half a second.
 const HOLD_TIME: Duration = Duration::from_secs(10);
@@ -31,7 +31,7 @@ impl FetchSize {
         self.size_bytes
     }
 
-    /// The source has records, and has returned none although its response had room.
+    /// Shrinks the size, because the source has records, and has returned none although its response had room.
     pub(super) fn on_starved(&mut self, now: Instant) {
         self.size_bytes = (self.size_bytes / 4)
             .max(SIZE_BYTES_MIN)

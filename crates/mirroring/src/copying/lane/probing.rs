@@ -1,5 +1,5 @@
 //! Finds the partition whose next batch is too large for this node. Such a response ends its connection before it is
-//! read, so it does not tell which partition that was.
+//! read, so it does not show which partition that was.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -50,7 +50,8 @@ impl Lane {
         Ok(())
     }
 
-    /// A lane fetches its own last batch again before the next one, and either may be too large.
+    /// Fetches from one partition alone. A lane fetches its own last batch again before the next one, and either may be
+    /// too large.
     async fn fetch_alone(
         &self,
         connection: &SourceConnection,
@@ -63,6 +64,7 @@ impl Lane {
             .cursor
             .as_ref()
             .map(|cursor| cursor.gap_end.unwrap_or(cursor.end));
+
         for offset in first.into_iter().chain(next).collect::<BTreeSet<_>>() {
             let partitions = vec![FetchPartition {
                 partition: key.1.0,
@@ -71,7 +73,6 @@ impl Lane {
                 partition_max_bytes: 1,
                 ..FetchPartition::default()
             }];
-
             let topics = vec![FetchTopic {
                 topic: topic.clone(),
                 topic_id,
@@ -82,6 +83,7 @@ impl Lane {
                 topics,
                 ..FetchRequest::default()
             };
+
             connection
                 .request_at_most(self.fetch_version_max(), &request)
                 .await?;

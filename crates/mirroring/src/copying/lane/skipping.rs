@@ -13,7 +13,7 @@ use dohle_seams::OffloadExt;
 
 use super::CopyError;
 use crate::copying::assigning::copied_topic;
-use crate::copying::checks::{Failure, batch_behind_gap, looks_compacted};
+use crate::copying::checks::{Failure, batch_after_gap, looks_compacted};
 use crate::copying::{LedPartition, Shared};
 
 impl LedPartition {
@@ -55,7 +55,7 @@ impl LedPartition {
         passed.ok_or_else(|| CopyError::Failed(Failure::narrow_gap(end)))
     }
 
-    /// The first of `batches` behind a gap that compaction does not explain, with its position. Kafka answers for a
+    /// The first of `batches` after a gap that compaction does not explain, with its position. Kafka answers for a
     /// batch with a damaged offset or length, and for a lost segment, with the records after it.
     pub(super) fn unexplained_gap(
         &self,
@@ -75,12 +75,14 @@ impl LedPartition {
 
         let was_compacted =
             progress.has_seen_compaction || reader.cleaned_end() > reader.local_log_start_offset();
-        batch_behind_gap(batches, end).filter(|_| {
-            !was_compacted && shared.source.load().config().delete_retention_check_enable
-        })
+        if was_compacted || !shared.source.load().config().delete_retention_check_enable {
+            return None;
+        }
+
+        batch_after_gap(batches, end)
     }
 
-    /// Continues behind a damaged batch or a gap, if an operator has permitted exactly that. The fetched `bytes` have
+    /// Continues after a damaged batch or a gap, if an operator has permitted exactly that. The fetched `bytes` have
     /// the leader epoch for the skipped offsets.
     pub(super) async fn pass_damage_or_fail(
         &self,
