@@ -18,7 +18,7 @@ const INTERVAL: Duration = Duration::from_millis(5);
 /// The producer has settled after this many acknowledgements.
 const SETTLED: u64 = 200;
 
-/// Each broker leads one. The pause is that of the first.
+/// The number of partitions, of which each broker leads one. The pause is measured on the first.
 const PARTITIONS: i32 = 3;
 
 /// Passes on the time of each acknowledgement of the first partition, and every error.
@@ -34,7 +34,7 @@ impl ProducerContext for Acknowledgements {
             return;
         }
 
-        // Nobody listens any more if the measurement has failed.
+        // The receiver is gone if the measurement has failed.
         let _ = self.0.send(
             result
                 .as_ref()

@@ -17,9 +17,11 @@ use crate::{LIMIT, Records};
 
 /// Values repeat this text, so they compress extremely well.
 const TEXT: &[u8] = b"the same few words, over again. ";
-/// Reading the clock for every record would slow the client down. A prime number samples all partitions.
+/// One in this many records is timed. Reading the clock for every record would slow the client down. A prime number
+/// samples all partitions.
 const TIMED_EVERY: u64 = 61;
-/// A poll with a timeout below a millisecond spins, which would take a core from the broker.
+/// How long the producer sleeps instead of polling. A poll with a timeout below a millisecond spins, which would take a
+/// core from the broker.
 const NAP: Duration = Duration::from_micros(300);
 
 /// Counts delivery reports, and records the latencies of the timed records.

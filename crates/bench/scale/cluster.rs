@@ -21,7 +21,7 @@ pub(crate) const BROKER: i32 = 0;
 pub(crate) const CONTROLLERS: [i32; 3] = [1001, 1002, 1003];
 /// How often the controller looks for leaders to elect. Kafka's default is five minutes.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// The nodes are quiet if none uses a tenth of a core for so long.
+/// The nodes are quiet if none uses a tenth of a core for this long.
 const QUIET: Duration = Duration::from_millis(300);
 
 /// The CPU time of the active controller and of the broker.
@@ -39,7 +39,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// `more_settings` are lines of properties for all nodes.
+    /// Starts the nodes. `more_settings` are lines of properties for all nodes.
     pub(crate) fn start(program: &Program, more_settings: &str) -> Result<Self> {
         let roles = CONTROLLERS
             .map(|id| (id, Roles::Controller))

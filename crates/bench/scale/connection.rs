@@ -58,7 +58,7 @@ impl Connection {
         Ok(Q::Response::decode(&mut reader, version)?)
     }
 
-    /// The same, but fails if the response has an error anywhere.
+    /// Like [`Self::call`], but fails if the response has an error anywhere.
     pub(crate) fn succeed<Q: Request>(&mut self, version: i16, request: &Q) -> Result<Q::Response> {
         let response = self.call(version, request)?;
         let mut error = None;

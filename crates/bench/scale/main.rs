@@ -27,8 +27,8 @@ use crate::stand_ins::{StandIns, heartbeat};
 
 /// The number of records that one request may create.
 const RECORDS_MAX: i32 = 10_000;
-/// The pause between the heartbeats of a broker that shuts down.
-const SHUTDOWN_PAUSE: Duration = Duration::from_millis(50);
+/// The delay between the heartbeats of a broker that shuts down.
+const SHUTDOWN_DELAY: Duration = Duration::from_millis(50);
 
 /// Measures the CPU time that the metadata of a large cluster costs.
 #[derive(Parser)]
@@ -299,7 +299,7 @@ fn failure_of_broker(
 
     row(cluster, "a controlled shutdown", |it| {
         wait_for("the shutdown", PATIENCE, || {
-            sleep(SHUTDOWN_PAUSE);
+            sleep(SHUTDOWN_DELAY);
             it.active
                 .succeed(1, &leaving)
                 .ok()?

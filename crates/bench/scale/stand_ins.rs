@@ -28,7 +28,7 @@ pub(crate) struct StandIns {
     /// The registration of the real broker. All stand-ins advertise its address, so that it answers for them.
     model: RegisterBrokerRecord,
     controllers: Vec<String>,
-    /// The epoch of each that sends heartbeats. They end when the sender is dropped.
+    /// The epoch of each stand-in that sends heartbeats. They end when the sender is dropped.
     live: BTreeMap<i32, (i64, Sender<()>, JoinHandle<()>)>,
     incarnations: u32,
 }
@@ -108,7 +108,8 @@ impl StandIns {
     }
 }
 
-/// Each broker needs a connection of its own, because the controller takes the end of that as a sign of death.
+/// Sends the heartbeats of a broker. Each broker needs a connection of its own, because the controller takes the end of
+/// that as a sign of death.
 fn send_heartbeats(
     controllers: &[String],
     request: &BrokerHeartbeatRequest,
@@ -173,7 +174,7 @@ pub(crate) struct Followers {
 }
 
 impl Followers {
-    /// Starts `count` of them, which have the metadata up to `offset`.
+    /// Starts `count` followers, which have the metadata up to `offset`.
     pub(crate) fn start(address: &str, count: i32, offset: i64) -> Result<Self> {
         let mut followers = Self::default();
         for id in 1..=count {
@@ -229,7 +230,7 @@ impl Followers {
         Ok(())
     }
 
-    /// How often they have received all metadata instead of a change, since the last call.
+    /// How often the followers have received all metadata instead of a change, since the last call.
     pub(crate) fn take_snapshots(&self) -> usize {
         self.snapshots.swap(0, Ordering::Relaxed)
     }

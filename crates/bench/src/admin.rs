@@ -43,9 +43,10 @@ use crate::frames::versions;
 use crate::interrupt::wait_for;
 use crate::socket::{Socket, Target};
 
-/// Creating ten thousand partitions takes a while.
+/// The time limit of a request. Creating ten thousand partitions takes a while.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// A single request may not create more than ten thousand metadata records.
+/// The number of partitions that one request creates. A single request may not create more than ten thousand metadata
+/// records.
 const PARTITIONS_AT_ONCE: i32 = 5000;
 const ASK_EVERY: Duration = Duration::from_millis(5);
 const LATEST: i64 = -1;

@@ -45,7 +45,7 @@ const OFFSETS_SEGMENT_BYTES: u64 = 100 << 20;
 /// About the time for a request of each kind.
 const COMMIT_SECONDS: f64 = 0.0005;
 const BATCH_SECONDS: f64 = 0.001;
-/// Progress is noted after so much work.
+/// Progress is noted after this much work.
 const NOTED_EVERY: Duration = Duration::from_secs(5);
 const LIMIT: Duration = Duration::from_secs(600);
 const LOOK_EVERY: Duration = Duration::from_millis(5);

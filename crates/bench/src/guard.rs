@@ -16,7 +16,11 @@ pub(crate) fn crossed(results: &Results) -> Vec<String> {
 /// Returns why a case should be measured again. A case in which a server has failed is not, because that would erase
 /// the failure.
 pub(crate) fn reason_to_repeat(results: &Results, case: &CaseResult) -> Option<String> {
-    crossed_by(results, case).filter(|_| case.failures.is_empty())
+    if case.failures.is_empty() {
+        crossed_by(results, case)
+    } else {
+        None
+    }
 }
 
 /// Returns the message for a single case, if there is one.

@@ -1,7 +1,15 @@
 //! The benchmark of Dohle. It measures brokers side by side on one machine, round by round, and compares ratios
-//! instead of absolute figures. `rows` defines the measurements, `load` and `clients` generate the load, `floor` is a
-//! baseline server with nothing but the cost of the kernel, `server` starts the servers, `machine` makes the figures
-//! comparable, and `report` presents them.
+//! instead of absolute figures.
+//!
+//! # The way of a measurement
+//! [`runner`] selects the measurements from [`rows`], and prepares the servers. In each round, [`server`] starts each
+//! server in turn, and the row puts load on it: over raw sockets ([`load`]), or with real clients ([`clients`]). One of
+//! the servers is the [`floor`], a baseline with nothing but the cost of the kernel. [`machine`] makes the figures
+//! comparable, [`results`] holds them, and [`report`] presents them.
+//!
+//! # What it may not do
+//! Of Dohle's crates, the benchmark depends only on `protocol` and `nodes`. It starts brokers as programs, and reaches
+//! them over sockets.
 
 mod admin;
 mod clients;

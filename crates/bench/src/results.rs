@@ -201,7 +201,7 @@ pub(crate) struct Round {
 /// A row that was not measured.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct LeftOut {
-    /// Its number.
+    /// The number of the row.
     pub(crate) row: u32,
     /// The reason.
     pub(crate) reason: String,

@@ -14,14 +14,14 @@ const RESERVE: f64 = 0.8;
 /// How much a case needs another round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
-    /// It has not had its minimum. No time limit takes these rounds away.
+    /// The case has not had its minimum. No time limit takes these rounds away.
     Required,
-    /// Its figures are unstable, and it has had fewer than five rounds.
+    /// The case's figures are unstable, and it has had fewer than five rounds.
     Unstable,
-    /// It has had fewer rounds than its definition asks for, or it is an unstable line of the README with fewer than
-    /// seven.
+    /// The case has had fewer rounds than its definition asks for, or it is an unstable line of the README with fewer
+    /// than seven.
     Wanted,
-    /// It has had enough.
+    /// The case has had enough.
     None,
 }
 

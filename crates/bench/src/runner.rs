@@ -32,7 +32,8 @@ const QUICK_ROUNDS: usize = 3;
 /// How often the short form measures a case again while it exceeds its limit. If the host of a virtual machine takes a
 /// third of the processor time away, most measurements of row 1 exceed it.
 const QUICK_REPETITIONS_MAX: usize = 7;
-/// This is long enough for a broker to delete the topic of the previous measurement.
+/// How long to wait for an idle machine. This is long enough for a broker to delete the topic of the previous
+/// measurement.
 const IDLE_WAIT: Duration = Duration::from_secs(2);
 const QUICK_IDLE_WAIT: Duration = Duration::from_secs(1);
 
@@ -240,7 +241,9 @@ fn launchers(options: &RunOptions, kafka: Option<&Kafka>) -> Result<Vec<Box<dyn 
     let dohle = std::path::absolute(&options.dohle)?;
     let mut launchers: Vec<Box<dyn Launcher>> = vec![Box::new(Floor), Box::new(Dohle::new(dohle)?)];
 
-    if let Some(kafka) = kafka.filter(|_| !options.without_kafka) {
+    if let Some(kafka) = kafka
+        && !options.without_kafka
+    {
         launchers.push(Box::new(kafka.clone()));
     }
 

@@ -20,11 +20,11 @@ use crate::tls::TlsListener;
 
 /// Seconds of mixed load for a new server that needs warming.
 const WARMING_SECONDS: f64 = 18.0;
-/// The same before cases that need fresh servers. These cases depend less on the code for records.
+/// The seconds of mixed load before cases that need fresh servers. These cases depend less on the code for records.
 const SHORT_WARMING_SECONDS: f64 = 5.0;
-/// The same for a cluster, whose three JVMs compile on the same cores.
+/// The seconds of mixed load for a cluster, whose three JVMs compile on the same cores.
 const CLUSTER_WARMING_SECONDS: f64 = 36.0;
-/// For the cluster without TLS. By default, retention would not be checked within a round of row 43.
+/// The settings of the cluster without TLS. By default, retention would not be checked within a round of row 43.
 const CLUSTER_SETTINGS: &str = "offsets.topic.replication.factor=3\nlog.retention.check.interval.ms=1000\nlog.initial.task.delay.ms=1000";
 /// One port for the server, one for its controller, two for a server started by a case, one for TLS, and those of a
 /// cluster.
@@ -43,7 +43,7 @@ pub(crate) struct Slot {
     /// The listener for the load.
     target: Target,
     running: Option<Running>,
-    /// The [`Spec::own_settings`] with which it was started.
+    /// The [`Spec::own_settings`] with which the server was started.
     own_settings: Vec<Text>,
     cluster: Option<Cluster>,
     /// Whether the server has had its mixed load, and whether the cluster has.

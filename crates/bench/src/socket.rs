@@ -17,9 +17,9 @@ const HANDSHAKE_LIMIT: Duration = Duration::from_secs(60);
 /// A listener of a server.
 #[derive(Clone, Debug)]
 pub(crate) struct Target {
-    /// Its address.
+    /// The address of the listener.
     pub(crate) address: SocketAddr,
-    /// The settings of its clients, if it has TLS.
+    /// The settings of the listener's clients, if it has TLS.
     pub(crate) tls: Option<Arc<ClientConfig>>,
 }
 

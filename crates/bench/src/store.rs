@@ -17,7 +17,7 @@ use rustix::net::{Shutdown, shutdown};
 
 use self::link::Link;
 
-/// Every response comes so much later.
+/// Every response comes this much later.
 pub(crate) const DELAY: Duration = Duration::from_millis(20);
 /// The end of the keys of objects with records.
 pub(crate) const CHUNK_SUFFIX: &str = ".log";
@@ -37,7 +37,7 @@ pub(crate) struct Object {
     /// A file in memory, which can be sent without a copy.
     file: Arc<File>,
     pub(crate) size_bytes: usize,
-    /// Its ETag, which no other write has.
+    /// The object's ETag, which no other write has.
     pub(crate) version: String,
 }
 
@@ -155,7 +155,8 @@ impl Store {
         Ok(())
     }
 
-    /// Downloads objects on so many connections, and returns their size. It neither checks nor keeps their content.
+    /// Downloads objects on the given number of connections, and returns their size. It neither checks nor keeps their
+    /// content.
     ///
     /// # Errors
     /// If one is missing or incomplete.

@@ -4,7 +4,8 @@ use bytes::Bytes;
 
 use crate::{Bucket, BucketError, Version};
 
-/// Tries every operation with the object `key`, which nobody else may use, and which an earlier check may have left.
+/// Tries every operation with the object `key`, which no other caller may use, and which an earlier check may have
+/// left.
 ///
 /// # Errors
 /// Names the operation that fails, or the promise that the store breaks. A delayed write of an earlier check can look

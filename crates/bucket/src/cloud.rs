@@ -32,9 +32,9 @@ use crate::{
     Bucket, BucketError, BucketSettings, Listing, Object, SettingsError, Version, Visitor, key,
 };
 
-/// Ends even an operation that makes progress.
+/// The time limit that ends even an operation that makes progress.
 const OPERATION_TIME_MAX: Duration = Duration::from_mins(10);
-/// So many deletions share a deadline, and a request to S3.
+/// The number of deletions that share a deadline, and a request to S3.
 const DELETIONS_MAX: usize = 1000;
 
 /// What the settings say about one store.
@@ -66,7 +66,7 @@ trait Client: Send + Sync {
     }
 }
 
-/// [`Transport`] repeats requests instead.
+/// Turns off the retries of `object_store`, because [`Transport`] repeats requests instead.
 fn no_retries() -> RetryConfig {
     RetryConfig {
         max_retries: 0,
@@ -115,7 +115,7 @@ impl CloudBucket {
             .map_err(|failure| failure.into_error(&format!("cannot {action} {self}/{key}")))
     }
 
-    /// Google's conditions refer to generations, and the others' to ETags.
+    /// The version of an object. Google's conditions refer to generations, and the others' to ETags.
     fn version(
         &self,
         e_tag: Option<String>,

@@ -23,16 +23,16 @@ use crate::{Bucket, BucketError, Listing, Object, SILENCE_MAX, Version, Visitor,
 /// The names of the folders in a folder, and those of its files with their sizes in bytes.
 type FolderEntries = (Vec<String>, Vec<(String, u64)>);
 
-/// No key has a `~`.
+/// The name of the lock file. No key has a `~`.
 const LOCK_FILE: &str = ".~lock";
-/// It is followed by the time in milliseconds, a `~` and a random id.
+/// How the name of an upload begins. This is followed by the time in milliseconds, a `~` and a random id.
 const UPLOAD_PREFIX: &str = ".~upload~";
-/// An older upload was left by a crash. If clocks differ by more, a write may fail, but nothing is lost.
+/// An upload above this age was left by a crash. If clocks differ by more, a write may fail, but nothing is lost.
 const UPLOAD_AGE_MAX_MS: u64 = 600_000;
-const LOCK_PAUSE: Duration = Duration::from_millis(2);
+const LOCK_DELAY: Duration = Duration::from_millis(2);
 const LOCK_ATTEMPTS: u32 = 10_000;
 const THREADS_MAX: usize = 8;
-/// So many deletions share a deadline.
+/// The number of deletions that share a deadline.
 const DELETIONS_MAX: usize = 32;
 
 #[derive(Debug)]
@@ -156,13 +156,13 @@ impl Files {
 
         let _turn = self
             .turn
-            .try_lock_for(LOCK_PAUSE * LOCK_ATTEMPTS)
+            .try_lock_for(LOCK_DELAY * LOCK_ATTEMPTS)
             .ok_or_else(taken)?;
 
         for _ in 0..LOCK_ATTEMPTS {
             match self.disk.lock(&path) {
                 Ok(_lock) => return work(),
-                Err(error) if error.kind() == ErrorKind::WouldBlock => self.pool.pause(LOCK_PAUSE),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => self.pool.pause(LOCK_DELAY),
                 Err(error) => return Err(error),
             }
         }
@@ -191,7 +191,8 @@ impl Files {
         Ok(Some(Object::of(file.read_region(0, size_bytes)?.into())))
     }
 
-    /// Readers rely on what they see, so it has to be durable even if its writer has failed before the sync.
+    /// Reads an object. Readers rely on what they see, so it has to be durable even if its writer has failed before the
+    /// sync.
     fn read_durable(&self, path: &Path) -> io::Result<Option<Object>> {
         let Some(object) = self.read(path)? else {
             return Ok(None);
@@ -203,7 +204,7 @@ impl Files {
         }
     }
 
-    /// Returns whether the condition has held.
+    /// Writes an object. Returns whether the condition has held.
     fn write(
         &self,
         path: &Path,

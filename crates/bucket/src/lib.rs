@@ -1,4 +1,14 @@
 //! The seam to an object store. Objects are small, a few MiB, and are read and written whole.
+//!
+//! [`Bucket`] is all that callers see of a store. [`BucketSettings`] validates the `rsm.config` settings, and opens one
+//! of the implementations: S3, Google Cloud Storage or Azure (`cloud`), or a directory (`directory`). Tests use the one
+//! in [`simulated`]. [`check()`] finds out whether a store has what Dohle needs, such as conditional writes.
+//!
+//! A call to a cloud store goes through the crate `object_store`, which signs the request, and then through Dohle's own
+//! HTTP client. A failure becomes a [`BucketError`], which says whether another attempt may succeed.
+//!
+//! This crate knows nothing about partitions, manifests or who may write: the crate `tiering` decides all that. Its
+//! errors and locations never contain secrets.
 
 mod check;
 mod cloud;
@@ -30,7 +40,7 @@ pub struct Version(pub(crate) String);
 /// The content of an object.
 #[derive(Clone, Debug)]
 pub struct Object {
-    /// All of its bytes.
+    /// All bytes of the object.
     pub bytes: Bytes,
     /// The condition for replacing exactly this content.
     pub version: Version,
@@ -49,7 +59,7 @@ impl Object {
 /// What a folder contains directly, as names without the folder, in ascending order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Listing {
-    /// Some stores keep listing a folder that has become empty.
+    /// The subfolders. Some stores keep listing a folder that has become empty.
     pub folders: Vec<String>,
     /// The objects.
     pub objects: Vec<String>,

@@ -76,7 +76,7 @@ pub(crate) const STORES: [(Store, &str, &[&str]); 5] = [
     (Store::Directory, "FileSystemStorage", &[DIR]),
 ];
 
-/// For every store but a directory.
+/// The settings of every store but a directory.
 pub(crate) const OF_CLOUDS: &[&str] = &[
     INSTANCE_METADATA,
     CHECKSUM,
@@ -145,7 +145,7 @@ pub(crate) const FIXED: &[(&str, &str, &str)] = &[
     ),
 ];
 
-/// These tune the plug-ins. A name that ends with a dot stands for all that start with it.
+/// The settings that only tune the plug-ins. A name that ends with a dot stands for all that start with it.
 pub(crate) const WITHOUT_EFFECT: &[&str] = &[
     "chunk.size",
     "compression.heuristic.enabled",

@@ -17,7 +17,7 @@ use crate::{Bucket, BucketError, Listing, Object, SILENCE_MAX, Version, Visitor,
 
 /// A late write or deletion is applied within this time.
 pub const LATENESS_MAX: Duration = Duration::from_mins(1);
-/// For each direction.
+/// The longest latency in each direction.
 const LATENCY_MAX: Duration = Duration::from_millis(15);
 
 /// How many of a hundred operations meet each fault.
@@ -52,13 +52,13 @@ impl Faults {
 /// How often each operation was called, with or without success.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Of [`Bucket::get`].
+    /// The calls of [`Bucket::get`].
     pub reads: u64,
-    /// Of [`Bucket::put`] and [`Bucket::put_if`].
+    /// The calls of [`Bucket::put`] and [`Bucket::put_if`].
     pub writes: u64,
-    /// Of [`Bucket::list`] and [`Bucket::walk`].
+    /// The calls of [`Bucket::list`] and [`Bucket::walk`].
     pub lists: u64,
-    /// Of [`Bucket::delete`].
+    /// The calls of [`Bucket::delete`].
     pub deletes: u64,
 }
 
@@ -89,7 +89,7 @@ struct State {
     hides_sizes: bool,
     faults: Faults,
     counts: Counts,
-    /// By the folder below that of the cluster.
+    /// The counts, by the folder below that of the cluster.
     folder_counts: BTreeMap<String, Counts>,
 }
 
@@ -108,9 +108,13 @@ impl State {
                 return Err(BucketError::Conflict(key));
             }
             Change::Put(key, object) | Change::PutIf(key, object, _) => {
-                drop(self.objects.insert(key, object))
+                self.objects.insert(key, object);
             }
-            Change::Delete(keys) => keys.iter().for_each(|key| drop(self.objects.remove(key))),
+            Change::Delete(keys) => {
+                for key in &keys {
+                    self.objects.remove(key);
+                }
+            }
         }
 
         Ok(())
@@ -139,7 +143,7 @@ impl State {
 
         while self.late.first().is_some_and(|(due, _)| *due <= self.now) {
             let (_, change) = self.late.remove(0);
-            // Nobody waits for the outcome any more.
+            // No caller waits for the outcome any more.
             let _ = self.apply(change);
         }
     }

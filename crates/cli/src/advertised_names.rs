@@ -18,16 +18,17 @@ const ANY_PRINCIPAL: &str = "*";
 /// What a listener proves its identity with.
 #[derive(Debug, Default)]
 struct Identity {
-    /// Empty without TLS.
+    /// The hosts in the listener's certificate. It is empty without TLS.
     certified: CertifiedHosts,
-    /// The host in its principal, or [`ANY_PRINCIPAL`]. `None` without Kerberos.
+    /// The host in the listener's principal, or [`ANY_PRINCIPAL`]. `None` without Kerberos.
     kerberos_host: Option<String>,
-    /// Whether the other brokers connect to it, and accept it under any host.
+    /// Whether the other brokers connect to the listener, and accept it under any host.
     is_unchecked: bool,
 }
 
 impl Identity {
-    /// `None` without TLS and Kerberos. So it is for settings that cannot be used, which opening the listener reports.
+    /// The identity of a listener. `None` without TLS and Kerberos, and also for settings that cannot be used, which
+    /// opening the listener reports.
     fn of(listener: &Listener, config: &ServerConfig, disk: &dyn Disk) -> Option<Self> {
         let kerberos_host = kerberos_host(listener, config);
 
@@ -50,7 +51,7 @@ impl Identity {
         })
     }
 
-    /// Chooses what to advertise. `voter` is this node's host in the quorum, and may be empty. `is_here` tells whether
+    /// Chooses what to advertise. `voter` is this node's host in the quorum, and may be empty. `is_here` says whether
     /// a name or an address leads to this machine.
     fn choose(&self, voter: &str, machine: &str, is_here: impl Fn(&str) -> bool) -> Choice {
         let Self {

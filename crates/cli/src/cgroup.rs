@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use procfs::ProcessCGroup;
 use procfs::process::{MountInfo, Process};
 
-/// Version 1 reports a number near 2^63 if there is no limit.
+/// The value from which a limit counts as none. Version 1 reports a number near 2^63 if there is no limit.
 const NO_LIMIT_FROM: u64 = 1 << 60;
 
 /// The lowest limit in bytes of the process's group and those above it. `None` if there is none.

@@ -23,7 +23,7 @@ use crate::tcp_network::TcpConnector;
 use crate::tls_settings;
 
 /// The time for Kafka to finish what it is writing to the metadata log.
-const PAUSE: Duration = Duration::from_millis(500);
+const REREAD_DELAY: Duration = Duration::from_millis(500);
 
 /// List what keeps Dohle from replacing a node of a running Apache Kafka; fails if there is anything.
 ///
@@ -79,7 +79,7 @@ pub(crate) fn run(options: &CheckJoinOptions, out: &mut dyn Write) -> anyhow::Re
     if let Some(config) = check_settings(settings, &mut report) {
         report.check_directories(disk, &config);
 
-        let pause = || environment.offload.pause(PAUSE);
+        let pause = || environment.offload.pause(REREAD_DELAY);
         let effective = report.check_cluster(disk, &config, environment.clock.now_ms(), &pause);
         check_listeners(
             effective.as_ref().unwrap_or(&config),
@@ -165,7 +165,10 @@ fn check_listeners(config: &ServerConfig, environment: &Environment, report: &mu
         .map(|it| &it.name)
         .collect();
 
-    let of_brokers = Some(&config.inter_broker_listener_name).filter(|_| config.roles.broker);
+    let of_brokers = config
+        .roles
+        .broker
+        .then_some(&config.inter_broker_listener_name);
     let dialed: Vec<&String> = config
         .controller_listener_names
         .first()

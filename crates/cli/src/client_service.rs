@@ -14,7 +14,7 @@ use dohle_seams::Disk;
 pub(crate) use self::listener::{bootstrap_server, client_of_listener, requires_certificate};
 use crate::configuration::{self, HostSource};
 
-/// One of the two, by the first word of its properties.
+/// The console or the registry, by the first word of its properties.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClientService(&'static str);
 
@@ -28,14 +28,14 @@ const OF_NODES: [&str; 2] = [".broker.listener.name", ".command.config"];
 pub(crate) type PropertyOption = (&'static str, &'static str, Option<String>);
 
 impl ClientService {
-    /// Whether the name of a property begins as its own do.
+    /// Whether the name of a property begins as those of this service do.
     pub(crate) fn owns(self, name: &str) -> bool {
         name.strip_prefix(self.0)
             .is_some_and(|rest| rest.starts_with('.'))
     }
 
-    /// Its properties from the file, the environment variables and the options. As in a node, the later ones take
-    /// precedence.
+    /// The service's properties from the file, the environment variables and the options. As in a node, the later ones
+    /// take precedence.
     pub(crate) fn written_settings(
         self,
         disk: &dyn Disk,
@@ -68,9 +68,9 @@ impl ClientService {
         }
 
         for (property, name, value) in options {
-            value
-                .iter()
-                .for_each(|value| settings.set(property, value, Origin::Option { name }));
+            if let Some(value) = &value {
+                settings.set(property, value, Origin::Option { name });
+            }
         }
 
         settings.resolve_references(&HostSource(disk));
@@ -107,7 +107,7 @@ impl ClientService {
         Ok(settings)
     }
 
-    /// Reads a file with the properties of its client.
+    /// Reads a file with the properties of the service's client.
     pub(crate) fn read_client(self, disk: &dyn Disk, path: &Path) -> anyhow::Result<Properties> {
         let bytes = disk
             .read_to_end(path)
@@ -116,7 +116,7 @@ impl ClientService {
             .with_context(|| path.display().to_string())
     }
 
-    /// A client would pass over a protection such as `console.read.only` in its file.
+    /// Reads the properties of the client. A client would ignore a protection such as `console.read.only` in its file.
     pub(crate) fn client_properties(self, bytes: &[u8]) -> anyhow::Result<Properties> {
         let client = Properties::from_file(bytes)?.resolved();
         let is_own =

@@ -79,7 +79,7 @@ pub(crate) enum RecoverCommand {
     Check(dohle_tools::CheckOptions),
     /// Give up damaged records that no replica can provide, so that consumers pass over them
     AcceptLoss(dohle_tools::AcceptLossOptions),
-    /// Write the manifest of a tiered partition anew, from the segments in the bucket
+    /// Write the manifest of a tiered partition again, from the segments in the bucket
     Manifest(dohle_offline_tools::restore::ManifestOptions),
     /// Let this cluster write to its bucket again, although it does not know the token there
     ClaimBucket(dohle_tools::ClaimBucketOptions),

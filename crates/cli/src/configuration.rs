@@ -12,7 +12,7 @@ use crate::command_line::ServerOptions;
 use crate::jaas_file;
 
 const JAVA_OPTIONS: &str = "KAFKA_OPTS";
-/// The usual file system of macOS ignores case.
+/// The property for log directories that ignore case. The usual file system of macOS ignores case.
 const IGNORES_CASE: &str = "log.dirs.ignore.case";
 
 /// Reads a configuration file.

@@ -40,7 +40,7 @@ pub(crate) fn run(options: &ConsoleOptions) -> anyhow::Result<ExitCode> {
     let settings = dohle_console::Settings::read(&property, Arc::new(TcpConnector), environment)?;
     let console = Console::start(settings, cluster_access(&LiveDisk, options)?)?;
 
-    // The console also works if nobody reads this.
+    // The console also works if this line is never read.
     let _ = writeln!(std::io::stdout(), "The console is at {}", console.url());
     runtime.block_on(async {
         let signal = signals.next().await;

@@ -176,7 +176,8 @@ async fn serve(
     }
 }
 
-/// It creates its topic only with the first schema, so a test that does not use it sees nothing of it.
+/// Starts the schema registry. It creates its topic only with the first schema, so a test that does not use it sees
+/// nothing of it.
 fn start_registry(overrides: &Settings, layout: &Layout) -> anyhow::Result<Option<Registry>> {
     const LISTENER: &str = "registry.listener";
 
@@ -235,7 +236,8 @@ async fn next_ended(cluster: &DevCluster<'_>) -> anyhow::Result<(u8, ExitStatus,
     }
 }
 
-/// Returns only after an error. The other nodes go on, because a test may have sent a signal to the node on purpose.
+/// Reports the nodes that end. Returns only after an error. The other nodes go on, because a test may have sent a
+/// signal to the node on purpose.
 async fn report_ended_nodes(cluster: &DevCluster<'_>) -> anyhow::Result<ExitCode> {
     loop {
         let (id, status, log) = next_ended(cluster).await?;
@@ -275,6 +277,6 @@ fn own_process(action: &str) -> anyhow::Result<Command> {
 
 /// Prints a note to stderr, where the command's own lines may surround it.
 fn say(text: &str) {
-    // There is nobody left to report an error to.
+    // There is nowhere left to report an error to.
     let _ = writeln!(io::stderr(), "dohle dev: {text}");
 }

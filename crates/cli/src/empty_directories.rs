@@ -7,7 +7,8 @@ use dohle_config::ServerConfig;
 use dohle_offline_tools::FormatOptions;
 use dohle_seams::Disk;
 
-/// Formats them without voters, so that the node joins a cluster unless the founders agree that there is none.
+/// Formats the empty log directories without voters, so that the node joins a cluster unless the founders agree that
+/// there is none.
 pub(crate) fn format(
     disk: &dyn Disk,
     config: &ServerConfig,
@@ -36,7 +37,7 @@ pub(crate) fn format(
 pub(crate) enum Voters {
     /// In `controller.quorum.voters`.
     Static,
-    /// It learns them from the cluster.
+    /// The node learns them from the cluster.
     Unknown,
 }
 

@@ -1,9 +1,22 @@
-//! Dohle, a broker for Kafka clients. The binary contains the server, the storage tool (`dohle-offline-tools`), and Kafka's
-//! own tools (`dohle-tools`).
+//! Dohle, a broker for Kafka clients. This crate is the program around it: the command line, TCP, runtimes, signals and
+//! logging, none of which a simulation needs.
 //!
-//! This crate handles the command line, TCP, runtimes and signals, none of which a simulation
-//! needs. `dohle_broker::Node` implements starting, serving and shutting down. This crate makes no decisions about the
-//! cluster.
+//! # The way of a command
+//! [`main`] first looks whether the arguments name one of Kafka's tools, and then hands them to `dohle-tools`.
+//! Otherwise it parses a `CommandLine`, and runs the command:
+//!
+//! | Command | Where it is implemented |
+//! | --- | --- |
+//! | `dohle server` | `server` sets up the process, and starts a [`dohle_broker::Node`], which does the serving |
+//! | `dohle dev` | `dev`: a cluster for development and tests |
+//! | `dohle status`, `dohle check-join` | `status`, `check_join` |
+//! | `dohle console`, `dohle registry` | `console` and `registry` start the crates that serve them |
+//! | `dohle storage`, `dohle restore` | `dohle-offline-tools` |
+//! | `dohle mirror`, `dohle rebalance`, `dohle drain` | `dohle-tools` |
+//!
+//! # What it may not do
+//! This crate makes no decisions about the cluster. It passes the broker what a simulation replaces, such as the
+//! network and the quorum's store. Only the binary depends on it.
 
 mod advertised_names;
 mod allocator;

@@ -132,7 +132,7 @@ fn level_of_text(text: &str) -> Option<LogLevel> {
     })
 }
 
-/// `Fatal` corresponds to `off`, because no event is more severe than an error.
+/// The name of a level in a directive. `Fatal` corresponds to `off`, because no event is more severe than an error.
 fn text_of_level(level: LogLevel) -> &'static str {
     match level {
         LogLevel::Off | LogLevel::Fatal => "off",

@@ -1,12 +1,12 @@
 //! The lines of the server on their way to stderr. A thread of its own writes them, because stderr may be a file on a
-//! stalled disk or a pipe that nobody reads, and heartbeats and requests must not wait for that.
+//! stalled disk or a pipe that is not read, and heartbeats and requests must not wait for that.
 
 use std::io::{self, Write};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-/// Lines are dropped while so many bytes are waiting.
+/// Lines are dropped while this many bytes are waiting.
 const WAITING_BYTES_MAX: usize = 1 << 20;
 /// How long a process that ends, or a thread that panics, waits for stderr.
 const FLUSH_MAX: Duration = Duration::from_secs(2);
@@ -153,7 +153,7 @@ impl Write for &LogQueue {
         Ok(line.len())
     }
 
-    /// Does nothing: whoever logs must not wait.
+    /// Does nothing: a thread that logs must not wait.
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }

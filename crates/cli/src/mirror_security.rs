@@ -27,7 +27,7 @@ impl SecretSource for HostSource<'_> {
 pub(crate) struct SecretLoader {
     secrets: MirrorSecrets,
     disk: Arc<dyn Disk>,
-    /// Of its own, so that a stalled mount with secrets holds up no other work.
+    /// A pool of threads of its own, so that a stalled mount with secrets holds up no other work.
     pool: Arc<dyn Offload>,
 }
 
@@ -41,7 +41,7 @@ impl SecretLoader {
         }
     }
 
-    /// Blocks.
+    /// Reads the secrets. Blocks.
     fn read(
         &self,
         settings: &MirrorSecurity,

@@ -21,9 +21,9 @@ use tokio::net::TcpListener;
 
 use crate::process_metrics;
 
-/// A client that is slower is disconnected.
+/// How long a request may take. A client that is slower is disconnected.
 const REQUEST_MAX: Duration = Duration::from_secs(10);
-/// Further connections wait.
+/// The most connections at a time. Further connections wait.
 const CONNECTIONS_MAX: usize = 32;
 
 const TEXT: &str = "text/plain; charset=utf-8";

@@ -77,7 +77,7 @@ pub(crate) fn run(options: &RegistryOptions) -> anyhow::Result<ExitCode> {
     REGISTRY.set_brokers(&mut client, options.bootstrap_server.as_deref())?;
 
     let registry = Registry::start(settings, client)?;
-    // The registry also works if nobody reads this.
+    // The registry also works if this line is never read.
     let _ = writeln!(
         std::io::stdout(),
         "The schema registry is at {}",

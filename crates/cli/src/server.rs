@@ -39,8 +39,8 @@ const THREADS_END: Duration = Duration::from_secs(1);
 /// logs.
 const SHUTDOWN_MAX: Duration = Duration::from_secs(6 * 60);
 
-/// The pause between attempts to open the metadata store on a full disk.
-const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
+/// The delay between attempts to open the metadata store on a full disk.
+const FULL_DISK_DELAY: Duration = Duration::from_secs(1);
 
 /// `OPEN_MAX` of macOS.
 const OPEN_FILES_OF_MACOS: u64 = 10_240;
@@ -337,7 +337,7 @@ fn open_store(folder: &Path, offload: &dyn Offload) -> io::Result<Arc<dyn Metada
                 if !std::mem::replace(&mut is_reported, true) {
                     tracing::error!(%error, "the disk with the metadata is full; the node starts as soon as there is room");
                 }
-                offload.pause(FULL_DISK_PAUSE);
+                offload.pause(FULL_DISK_DELAY);
             }
             opened => return Ok(Arc::new(opened?)),
         }

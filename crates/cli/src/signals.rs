@@ -8,14 +8,16 @@ use dohle_seams::{Disk, OpenMode};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::Instant;
 
-/// `timeout` and `make` pass a signal on to their child, which may also receive it as a member of their process group.
+/// The time within which a further signal counts as the same. `timeout` and `make` pass a signal on to their child,
+/// which may also receive it as a member of their process group.
 pub(crate) const ECHO: Duration = Duration::from_secs(1);
 
 /// SIGTERM, SIGINT and SIGHUP, which a terminal sends when it is closed.
 pub(crate) struct Signals {
     terminate: Signal,
     interrupt: Signal,
-    /// `None` if SIGHUP was ignored when the process started: `nohup` keeps a server running without its terminal.
+    /// The listener for SIGHUP. `None` if that was ignored when the process started: `nohup` keeps a server running
+    /// without its terminal.
     hangup: Option<Signal>,
 }
 

@@ -153,7 +153,7 @@ async fn ask(
     Ok(report)
 }
 
-/// Brokers leave out what the user may not describe, and do not say so.
+/// Adds a note about what may be hidden. Brokers leave out what the user may not describe, and do not say so.
 async fn with_visibility(admin: &Admin, mut report: Report) -> Report {
     let has_authorizer = Admin::new(admin.cluster().without_retries())
         .has_authorizer()
@@ -171,12 +171,12 @@ async fn with_visibility(admin: &Admin, mut report: Report) -> Report {
     report
 }
 
-/// Adds to a bad report why no controller is active. A controller tells that, too, which has no report to give.
+/// Adds to a bad report why no controller is active. A controller reports that, too, which has no report to give.
 async fn with_outage(
     admin: &Admin,
     shown: Result<Report, ClientError>,
 ) -> Result<Report, ClientError> {
-    // A second wait for addresses that are silent would tell nothing new.
+    // A second wait for addresses that are silent would show nothing new.
     if matches!(
         shown,
         Ok(Report {
@@ -241,7 +241,7 @@ fn message(error: &ClientError, subject: Option<&Subject>) -> String {
 }
 
 fn warn(text: &str) {
-    // There is nobody left to report an error to.
+    // There is nowhere left to report an error to.
     let _ = writeln!(std::io::stderr(), "warning: {text}");
 }
 
@@ -272,7 +272,7 @@ fn properties(options: &StatusOptions) -> anyhow::Result<Properties> {
         properties.set_default(limit, ANSWER_MAX_MS);
     }
 
-    // The calls behind the explanations retry, and would keep an operator waiting for a minute if no broker answers.
+    // The calls for the explanations retry, and would keep an operator waiting for a minute if no broker answers.
     if options.subject.is_some() {
         properties.set_default("default.api.timeout.ms", RETRIES_MAX_MS);
     }

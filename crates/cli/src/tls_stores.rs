@@ -31,9 +31,9 @@ struct StoreVersion {
 #[derive(Clone, Debug)]
 struct ListenerTls {
     version: StoreVersion,
-    /// The listener itself.
+    /// The TLS of the listener itself.
     server: Option<ServerTls>,
-    /// Connections to this listener of other nodes.
+    /// The TLS of connections to this listener of other nodes.
     client: Option<ClientTls>,
     /// The last reason against newer stores, which the log has already.
     logged_error: Option<String>,
@@ -44,9 +44,10 @@ struct ListenerTls {
 pub(crate) struct TlsStores {
     environment: Environment,
     config: Mutex<Arc<ServerConfig>>,
-    /// By listener. Not locked while a file is read, because every new connection to another node needs it.
+    /// The stores in use, by listener. This is not locked while a file is read, because every new connection to another
+    /// node needs it.
     tls: Mutex<BTreeMap<String, ListenerTls>>,
-    /// Locked while files are read, so that older stores never replace newer ones.
+    /// A lock that is held while files are read, so that older stores never replace newer ones.
     reading: Mutex<()>,
     watching: Once,
 }
@@ -250,9 +251,8 @@ impl TlsStores {
                 .renew_listener(config, &listener, &mut tls)
                 .err()
                 .map(|error| error.to_string());
-            if let Some(error) = logged_error
-                .as_ref()
-                .filter(|_| logged_error != tls.logged_error)
+            if let Some(error) = &logged_error
+                && logged_error != tls.logged_error
             {
                 tracing::error!(
                     listener,

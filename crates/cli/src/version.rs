@@ -6,7 +6,7 @@ pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 static COMMIT: OnceLock<&str> = OnceLock::new();
 
-/// To be called before the other functions.
+/// Sets the commit. To be called before the other functions.
 pub(crate) fn set_commit(commit: &'static str) {
     COMMIT.get_or_init(|| commit);
 }
@@ -15,7 +15,7 @@ pub(crate) fn commit() -> &'static str {
     COMMIT.get().unwrap_or(&"unknown")
 }
 
-/// For example `0.1.0 (commit 0c3ec25c)`.
+/// The version and the commit, for example `0.1.0 (commit 0c3ec25c)`.
 pub(crate) fn description() -> &'static str {
     static DESCRIPTION: LazyLock<String> =
         LazyLock::new(|| format!("{VERSION} (commit {})", commit()));

@@ -26,13 +26,13 @@ use crate::sessions::Viewer;
 use crate::ui::{self, Chart, Series, Unit};
 
 const IDLE_MAX: Duration = Duration::from_secs(3600);
-const PAUSE_MIN: Duration = Duration::from_secs(10);
-/// The pause after a sample with gaps, so that the overview follows a recovery.
-const PAUSE_AFTER_GAPS: Duration = Duration::from_secs(3);
-/// A chart interrupts its lines where the samples are much further apart.
-const PAUSE_MAX: Duration = Duration::from_secs(120);
-/// In a large cluster, the pause grows with the time that a sample takes.
-const PAUSE_PER_SAMPLE_TIME: u32 = 20;
+const DELAY_MIN: Duration = Duration::from_secs(10);
+/// The delay after a sample with gaps, so that the overview follows a recovery.
+const DELAY_AFTER_GAPS: Duration = Duration::from_secs(3);
+/// The longest delay between two samples. A chart interrupts its lines where the samples are much further apart.
+const DELAY_MAX: Duration = Duration::from_secs(120);
+/// In a large cluster, the delay is this multiple of the time that a sample takes.
+const DELAY_PER_SAMPLE_TIME: u32 = 20;
 
 /// The samples of one viewer.
 #[derive(Debug, Default)]
@@ -110,12 +110,12 @@ impl History {
                 self.samples().add_end_offsets(LiveClock.now_ms(), offsets);
             }
 
-            let is_watched_gap = !self.samples().has_all_lags && viewer.idle_time() < PAUSE_MIN;
-            let pause = (start.elapsed() * PAUSE_PER_SAMPLE_TIME).clamp(PAUSE_MIN, PAUSE_MAX);
+            let is_watched_gap = !self.samples().has_all_lags && viewer.idle_time() < DELAY_MIN;
+            let delay = (start.elapsed() * DELAY_PER_SAMPLE_TIME).clamp(DELAY_MIN, DELAY_MAX);
             sleep(if is_watched_gap {
-                PAUSE_AFTER_GAPS
+                DELAY_AFTER_GAPS
             } else {
-                pause
+                delay
             })
             .await;
         }

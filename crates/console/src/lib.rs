@@ -4,6 +4,14 @@
 //! decide what they see and change. It runs on threads of its own, also within a node, and does nothing until a browser
 //! connects.
 //!
+//! [`Console`] is the running server. [`Settings`] has what the operator has asked for, and [`ClusterAccess`] is the
+//! way to the cluster.
+//!
+//! # The way of a request
+//! `http` checks the host and the origin of a request, and finds its viewer among the `sessions`. The route leads to a
+//! function in `pages`, which parses the parameters, asks the cluster with the viewer's client, and renders the answer
+//! from the components in `ui`.
+//!
 //! | Module | Job |
 //! | --- | --- |
 //! | `settings`, `server` | what the operator has asked for; the socket and the thread |
@@ -12,6 +20,9 @@
 //! | `pages` | one module for each section: parse, call the client, render |
 //! | `ui` | the components of pages |
 //! | `history`, `records`, `registry` | samples for charts; reading and searching records; the schema registry |
+//!
+//! # What it may not do
+//! The console does not depend on the crate `broker`. Even within a node, it reaches a broker only through requests.
 
 mod context;
 mod history;

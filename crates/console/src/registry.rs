@@ -48,13 +48,13 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'.')
     .remove(b'_')
     .remove(b'~');
-/// For one request. A page waits for it, so the time is short.
+/// The limits of one request. A page waits for it, so the time is short.
 const LIMITS: Limits = Limits {
     time: Duration::from_secs(5),
     size_bytes: SCHEMA_BYTES_MAX,
 };
 const REFERENCES_MAX: usize = 200;
-/// The texts of a schema and all its references.
+/// The limit on the size of the texts of a schema and all its references.
 const SCHEMA_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// A schema registry, with the responses that are kept.
@@ -63,7 +63,7 @@ pub(crate) struct Registry {
     /// The index of the server that is asked first. It changes when that one fails.
     preferred: AtomicUsize,
     cache: Mutex<Cache>,
-    /// Held during a request, so that one connection serves all, and no schema is fetched twice.
+    /// A lock that is held during a request, so that one connection serves all, and no schema is fetched twice.
     turn: tokio::sync::Mutex<()>,
     has_viewer_logins: bool,
 }
@@ -72,7 +72,7 @@ pub(crate) struct Registry {
 #[derive(Clone)]
 pub(crate) struct RegistryClient {
     registry: Arc<Registry>,
-    /// `None` if the credentials of the settings serve all viewers.
+    /// The viewer's login. `None` if the credentials of the settings serve all viewers.
     login: Option<Login>,
 }
 
@@ -80,14 +80,14 @@ pub(crate) struct RegistryClient {
 #[derive(Clone)]
 struct Login {
     owner: Owner,
-    /// The value of the header.
+    /// The value of the header `Authorization`.
     authorization: Option<String>,
 }
 
 struct Server {
     url: Uri,
     client: HttpClient,
-    /// The value of the header.
+    /// The value of the header `Authorization`.
     authorization: Option<String>,
 }
 

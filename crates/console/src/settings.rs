@@ -51,9 +51,9 @@ fn invalid(name: &'static str, reason: impl ToString) -> SettingsError {
 pub(crate) struct Proxy {
     /// The scheme, the host and the port, as browsers send them in `Origin`.
     pub(crate) origin: String,
-    /// In lower case, and without the port.
+    /// The host, in lower case and without the port.
     pub(crate) host: String,
-    /// Empty, or a path without a slash at its end.
+    /// The path prefix: empty, or a path without a slash at its end.
     pub(crate) path_prefix: String,
 }
 
@@ -61,7 +61,7 @@ pub(crate) struct Proxy {
 #[derive(Debug)]
 pub struct Settings {
     pub(crate) address: SocketAddr,
-    /// Whether a free port may replace a busy one, because nobody has asked for this one.
+    /// Whether a free port may replace a busy one, because the operator has not asked for this one.
     pub(crate) is_default_address: bool,
     /// The names that browsers may use besides those of loopback, in lower case. The first one is the one to announce.
     pub(crate) hosts: Vec<String>,
@@ -72,7 +72,7 @@ pub struct Settings {
     pub(crate) is_read_only: bool,
     pub(crate) registry: Option<Arc<Registry>>,
     pub(crate) reading: Arc<ReadingBudget>,
-    /// For the client of a registry that starts later.
+    /// The network for the client of a registry that starts later.
     network: Arc<dyn Connect>,
     offload: Arc<dyn Offload>,
 }
@@ -198,7 +198,7 @@ impl Settings {
         if self.tls.is_some() { "https" } else { "http" }
     }
 
-    /// Empty, or a path without a slash at its end.
+    /// The path prefix: empty, or a path without a slash at its end.
     pub(crate) fn path_prefix(&self) -> &str {
         self.proxy.as_ref().map_or("", |proxy| &proxy.path_prefix)
     }

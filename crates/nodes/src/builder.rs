@@ -19,11 +19,11 @@ const PREFIX: &str = "dohle-test-";
 /// The roles of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Roles {
-    /// It has the listener `PLAINTEXT`.
+    /// The node has the listener `PLAINTEXT`.
     Broker,
-    /// It has the listener `CONTROLLER`.
+    /// The node has the listener `CONTROLLER`.
     Controller,
-    /// It has both, in this order.
+    /// The node has both listeners, in this order.
     Combined,
 }
 
@@ -194,7 +194,7 @@ pub fn temporary_folder() -> Result<TempDir> {
     TempDir::with_prefix(PREFIX).context("create a temporary folder")
 }
 
-/// The same in memory if possible, for tests that would mostly wait for the disk.
+/// Like [`temporary_folder`], but in memory if possible, for tests that would mostly wait for the disk.
 ///
 /// # Errors
 /// It cannot be created.

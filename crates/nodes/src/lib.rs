@@ -1,7 +1,9 @@
 //! Formats and starts nodes of Dohle and of Apache Kafka as processes, for tests and benchmarks.
 //!
-//! A [`Builder`] describes a cluster. The result, [`Nodes`], has each [`Node`] under its id. Nothing here links the
-//! broker.
+//! A [`Builder`] describes a cluster. The result, [`Nodes`], has each [`Node`] under its id. To start a node, this
+//! crate writes its settings to a file, runs its [`Program`] as a process, and waits until the node is ready.
+//!
+//! This crate depends on no other crate of Dohle, so its users can reach a broker only as a program.
 //!
 //! ```text
 //! let mut nodes = Builder::new(temporary_folder()?, &dohle, [(1, Roles::Controller), (2, Roles::Broker)])

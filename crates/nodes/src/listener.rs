@@ -19,15 +19,15 @@ pub enum Purpose {
 /// A listener of a node.
 #[derive(Debug, Clone)]
 pub struct Listener {
-    /// Its name in the settings, in capitals.
+    /// The listener's name in the settings, in capitals.
     pub name: &'static str,
-    /// Its security protocol, such as `SASL_SSL`.
+    /// The listener's security protocol, such as `SASL_SSL`.
     pub protocol: &'static str,
-    /// Who connects to it.
+    /// Who connects to the listener.
     pub purpose: Purpose,
-    /// The name or the IPv4 address on which it listens.
+    /// The name or the IPv4 address on which the listener listens.
     pub host: String,
-    /// Its port.
+    /// The port of the listener.
     pub port: u16,
     /// What other nodes connect to instead, if there is a distance.
     pub(crate) relay: Option<Arc<Relay>>,
@@ -47,7 +47,7 @@ impl Listener {
         }
     }
 
-    /// The same on another host.
+    /// The same listener on another host.
     #[must_use]
     pub fn on(self, host: &str) -> Self {
         Self {
@@ -56,13 +56,13 @@ impl Listener {
         }
     }
 
-    /// Where it listens: `host:port`.
+    /// Where the listener listens: `host:port`.
     #[must_use]
     pub fn address(&self) -> String {
         format!("{}:{}", self.host, self.port)
     }
 
-    /// Where others reach it.
+    /// Where others reach the listener.
     pub(crate) fn advertised(&self) -> String {
         self.relay
             .as_ref()

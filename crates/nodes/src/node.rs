@@ -14,25 +14,25 @@ use crate::waiting::PATIENCE;
 
 /// A node. Changes of its fields apply from its next start on. Dropping it kills its process.
 pub struct Node {
-    /// Its `node.id`.
+    /// The node's `node.id`.
     pub id: i32,
-    /// What it runs.
+    /// What the node runs.
     pub program: Program,
-    /// Its working directory, which also receives its file of settings. The path is absolute.
+    /// The node's working directory, which also receives its file of settings. The path is absolute.
     pub folder: PathBuf,
-    /// Its listeners. Their purposes determine its roles.
+    /// The node's listeners. Their purposes determine its roles.
     pub listeners: Vec<Listener>,
-    /// Its log directories. Relative paths begin in its folder.
+    /// The node's log directories. Relative paths begin in its folder.
     pub log_directories: Vec<PathBuf>,
     /// Further options of the storage tool.
     pub format_options: Vec<String>,
     /// A command that runs the program, such as `env NAME=VALUE` or `nsenter --net --target PID`. It has to replace
     /// itself by the program, so that signals arrive.
     pub wrapper: Vec<String>,
-    /// Lines of its properties. They take precedence over those that follow from the other fields.
+    /// Lines of the node's properties. They take precedence over those that follow from the other fields.
     pub settings: Vec<String>,
     process: Option<Running>,
-    /// The log of its processes that have ended.
+    /// The log of the node's processes that have ended.
     earlier_log: Vec<String>,
 }
 
@@ -62,20 +62,20 @@ impl Node {
         self.settings.extend(lines.lines().map(str::to_owned));
     }
 
-    /// Has all its present listeners listen on this host.
+    /// Has all present listeners of the node listen on this host.
     pub fn set_host(&mut self, host: &str) {
         self.listeners
             .iter_mut()
             .for_each(|listener| listener.host = host.to_owned());
     }
 
-    /// Whether it has a listener for clients or brokers.
+    /// Whether the node has a listener for clients or brokers.
     #[must_use]
     pub fn is_broker(&self) -> bool {
         !self.listeners.iter().all(Listener::is_for_controllers)
     }
 
-    /// Whether it has a listener for controllers.
+    /// Whether the node has a listener for controllers.
     #[must_use]
     pub fn is_controller(&self) -> bool {
         self.listeners.iter().any(Listener::is_for_controllers)
@@ -84,46 +84,46 @@ impl Node {
     /// The listener with this name.
     ///
     /// # Errors
-    /// It has none.
+    /// If the node has none.
     pub fn listener(&self, name: &str) -> Result<&Listener> {
         let found = self.listeners.iter().find(|listener| listener.name == name);
         found.with_context(|| format!("node {} has no listener {name}", self.id))
     }
 
-    /// The address of its first listener, which is that for clients if it is a broker.
+    /// The address of the node's first listener, which is that for clients if it is a broker.
     #[must_use]
     pub fn address(&self) -> String {
         self.listeners[0].address()
     }
 
-    /// Its first log directory.
+    /// The node's first log directory.
     #[must_use]
     pub fn data(&self) -> PathBuf {
         self.folder.join(&self.log_directories[0])
     }
 
-    /// Its file of settings, which is written anew for each start.
+    /// The node's file of settings, which is written again for each start.
     #[must_use]
     pub fn settings_file(&self) -> PathBuf {
         self.folder.join("server.properties")
     }
 
-    /// Its process.
+    /// The node's process.
     ///
     /// # Errors
-    /// It was not started, or has been stopped or killed.
+    /// The node was not started, or has been stopped or killed.
     pub fn process(&self) -> Result<&Running> {
         self.process
             .as_ref()
             .with_context(|| format!("node {} is not running", self.id))
     }
 
-    /// Whether its process is alive.
+    /// Whether the node's process is alive.
     pub fn is_running(&mut self) -> bool {
         self.process.as_mut().is_some_and(Running::is_running)
     }
 
-    /// Waits until its first listener accepts connections.
+    /// Wathe node's until its first listener accepts connections.
     ///
     /// # Errors
     /// It exits or does not listen in time. The message shows the end of its log.
@@ -135,7 +135,7 @@ impl Node {
             .wait_until_listening(&address)
     }
 
-    /// Sends it a signal.
+    /// Sends the node a signal.
     ///
     /// # Errors
     /// It is not running.
@@ -143,7 +143,7 @@ impl Node {
         self.process().map(|process| process.signal(signal))
     }
 
-    /// Kills it with SIGKILL, if it is running.
+    /// Kills the node with SIGKILL, if it is running.
     pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
             process.kill();
@@ -151,7 +151,7 @@ impl Node {
         }
     }
 
-    /// Waits until it exits, and returns its exit status and its log.
+    /// Waits until the node exits, and returns its exit status and its log.
     ///
     /// # Errors
     /// It is not running, or does not exit in time.
@@ -166,7 +166,7 @@ impl Node {
         Ok((finished.status, finished.errors))
     }
 
-    /// Shuts it down cleanly.
+    /// Shuts the node down cleanly.
     ///
     /// # Errors
     /// It is not running, does not exit in time, or fails.
@@ -186,7 +186,7 @@ impl Node {
         Ok(())
     }
 
-    /// Waits until a line of its log contains all of these words, and returns it.
+    /// Waits until a line of the node's log contains all of these words, and returns it.
     ///
     /// # Errors
     /// No such line appears in time, or it is not running.
@@ -194,13 +194,13 @@ impl Node {
         self.process()?.wait_for_error(words, PATIENCE)
     }
 
-    /// The lines of its log since its last start. There are none after it was stopped or killed.
+    /// The lines of the node's log since its last start. There are none after it was stopped or killed.
     #[must_use]
     pub fn log(&self) -> Vec<String> {
         self.process.as_ref().map_or_else(Vec::new, Running::errors)
     }
 
-    /// The lines of its log since its first start.
+    /// The lines of the node's log since its first start.
     #[must_use]
     pub fn whole_log(&self) -> Vec<String> {
         self.earlier_log.iter().cloned().chain(self.log()).collect()
@@ -213,7 +213,7 @@ impl Node {
         lines
     }
 
-    /// The end of its output, for error messages.
+    /// The end of the node's output, for error messages.
     #[must_use]
     pub fn last_words(&self) -> String {
         self.process
@@ -221,7 +221,7 @@ impl Node {
             .map_or_else(String::new, Running::last_words)
     }
 
-    /// The command that runs these words in its folder, within its wrapper.
+    /// The command that runs these words in the node's folder, within its wrapper.
     pub(crate) fn command(&self, words: Vec<OsString>) -> Command {
         let words: Vec<OsString> = self.wrapper.iter().map(Into::into).chain(words).collect();
         let mut command = Command::new(&words[0]);

@@ -36,7 +36,7 @@ impl Nodes {
         self.nodes.iter()
     }
 
-    /// The same, to change them.
+    /// All nodes, to change them.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Node> {
         self.nodes.iter_mut()
     }

@@ -90,11 +90,11 @@ fn output(mut command: Command) -> Result<String> {
 /// The result of a process that has exited.
 #[derive(Debug)]
 pub struct Finished {
-    /// Its exit status.
+    /// The exit status.
     pub status: ExitStatus,
-    /// Its standard output, as lines.
+    /// The standard output, as lines.
     pub output: Vec<String>,
-    /// Its standard error, as lines.
+    /// The standard error, as lines.
     pub errors: Vec<String>,
 }
 
@@ -152,7 +152,7 @@ impl Running {
         })
     }
 
-    /// Writes `text` to its standard input.
+    /// Writes `text` to the process's standard input.
     ///
     /// # Errors
     /// Either side has closed its standard input.
@@ -164,7 +164,7 @@ impl Running {
             .with_context(|| format!("{}: write", self.name))
     }
 
-    /// Closes its standard input. The driver programs then finish their work and exit.
+    /// Closes the process's standard input. The driver programs then finish their work and exit.
     pub fn close_input(&mut self) {
         self.stdin = None;
     }
@@ -321,7 +321,7 @@ impl Running {
         std::mem::take(&mut self.shared.lock().output)
     }
 
-    /// The same for standard error.
+    /// Like [`take_output`](Self::take_output), for standard error.
     #[must_use]
     pub fn take_errors(&self) -> Vec<String> {
         std::mem::take(&mut self.shared.lock().errors)
@@ -350,18 +350,18 @@ impl Running {
         self.shared.lock().output.clone()
     }
 
-    /// The last lines of its output, for error messages.
+    /// The last lines of the process's output, for error messages.
     #[must_use]
     pub fn last_words(&self) -> String {
         shown(&self.shared.lock())
     }
 
-    /// Whether it is still running.
+    /// Whether the process is still running.
     pub fn is_running(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// Asks it to exit (SIGTERM).
+    /// Asks the process to exit (SIGTERM).
     pub fn terminate(&self) {
         self.signal(Signal::TERM);
     }
@@ -386,7 +386,7 @@ impl Running {
         let _ = self.child.wait();
     }
 
-    /// Waits until it exits.
+    /// Waits until the process exits.
     ///
     /// # Errors
     /// It is still running after `limit`.
@@ -406,7 +406,7 @@ impl Running {
         }
     }
 
-    /// Closes its standard input, waits until it exits, and returns all its output.
+    /// Closes the process's standard input, waits until it exits, and returns all its output.
     ///
     /// # Errors
     /// It is still running after `limit`.

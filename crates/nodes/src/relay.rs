@@ -65,13 +65,13 @@ impl Relay {
         Self(route)
     }
 
-    /// Where it listens: `host:port`.
+    /// Where the relay listens: `host:port`.
     #[must_use]
     pub fn address(&self) -> &str {
         &self.0.address
     }
 
-    /// How many connections it has accepted.
+    /// How many connections the relay has accepted.
     #[must_use]
     pub fn connection_count(&self) -> usize {
         self.0.connection_count.load(Ordering::Relaxed)

@@ -118,7 +118,9 @@ pub(crate) fn options_without_file(node: &Node) -> Vec<String> {
         overrides = listener_properties(node, std::slice::from_ref(node));
     }
 
-    overrides.extend((node.log_directories.len() > 1).then(|| log_directories(node)));
+    if node.log_directories.len() > 1 {
+        overrides.push(log_directories(node));
+    }
 
     let overrides = overrides.into_iter().chain(node.settings.iter().cloned());
     options.extend(overrides.flat_map(|line| ["--override".to_owned(), line]));

@@ -8,7 +8,7 @@ use anyhow::{Result, bail};
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// How often to check a condition that cannot notify its waiter.
-const PAUSE: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Calls `condition` until it returns a value. Fails after `limit`; `what` completes the message "waiting for".
 pub fn wait_for<T>(
@@ -26,6 +26,6 @@ pub fn wait_for<T>(
             bail!("timed out after {} s, waiting for {what}", limit.as_secs());
         }
 
-        std::thread::sleep(PAUSE);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }

@@ -16,7 +16,8 @@ use crate::server::kafka::{Kafka, STOCK_JVM};
 const RUN_TOOLS: &str = include_str!("../../kafka/RunTools.java");
 const APPLICATIONS: &str = include_str!("../../kafka/Applications.java");
 const TRAFFIC: &str = include_str!("../../kafka/Traffic.java");
-/// The second compiler would take a large part of a core from the brokers for many minutes.
+/// The JVM's option that leaves out its second compiler. The second compiler would take a large part of a core from the
+/// brokers for many minutes.
 const FIRST_COMPILER_ONLY: &str = "-XX:TieredStopAtLevel=1";
 /// The heap that kafka-producer-perf-test.sh sets. The locale fixes the format of the numbers in the output.
 const JVM: [&str; 4] = [

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 use crate::interrupt;
 
-/// A client that hangs must not hold up the remaining cases for longer than this.
+/// The time limit of a client. A client that hangs must not hold up the remaining cases for longer than this.
 pub(super) const LIMIT: Duration = Duration::from_secs(75);
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 

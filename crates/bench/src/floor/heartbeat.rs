@@ -6,7 +6,7 @@ use super::produce::{put_varint, set_length};
 use crate::frames::cursor::Cursor;
 
 const EPOCH: i32 = 1;
-/// Kafka's default.
+/// Kafka's default interval of heartbeats.
 const INTERVAL_MS: i32 = 5000;
 
 /// Reads the body of a request up to the member's id, and appends the response.

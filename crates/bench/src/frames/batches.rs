@@ -97,9 +97,9 @@ impl Shape {
 /// An idempotent producer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Producer {
-    /// Its id.
+    /// The producer's id.
     pub(crate) producer_id: i64,
-    /// Its epoch.
+    /// The producer's epoch.
     pub(crate) producer_epoch: i16,
 }
 

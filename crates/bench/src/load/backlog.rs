@@ -5,7 +5,8 @@ use anyhow::Result;
 use crate::admin::Admin;
 use crate::socket::Target;
 
-/// Less than the default of Kafka's `socket.listen.backlog.size`, which is 50.
+/// The most connections that wait to be accepted. It is less than the default of Kafka's `socket.listen.backlog.size`,
+/// which is 50.
 const PENDING_MAX: usize = 40;
 
 /// Waits until the server has room for another connection, after the caller has opened `opened` in a row.

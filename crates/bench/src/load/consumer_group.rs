@@ -42,7 +42,7 @@ struct Member {
     sent_at: Instant,
     /// Delays the next heartbeat.
     not_before: Instant,
-    /// At most 1, until the member leaves.
+    /// The number of heartbeats in flight. It is at most 1, until the member leaves.
     in_flight: usize,
 }
 

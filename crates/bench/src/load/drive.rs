@@ -27,7 +27,8 @@ pub(crate) enum Ending {
     Drained,
     /// Closes with requests still in flight.
     Dropped,
-    /// The same. Its requests are not part of the results, but the broker's work for them is.
+    /// Like [`Self::Dropped`]. The connection's requests are not part of the results, but the broker's work for them
+    /// is.
     Uncounted,
     /// Continues until the closed loops have read all records that were produced on schedule.
     Following,
@@ -72,13 +73,13 @@ pub(crate) struct Outcome {
     pub(crate) seconds: f64,
     /// CPU time that all measured brokers used within the window, in seconds.
     pub(crate) cpu_seconds: f64,
-    /// The same for each of them.
+    /// The CPU time of each measured broker, in seconds.
     pub(crate) cpu_seconds_of_each: Vec<f64>,
     /// Results of the closed loops.
     pub(crate) closed: Tally,
     /// Results of the scheduled requests.
     pub(crate) scheduled: Tally,
-    /// The schedule, which tells when each request was due.
+    /// The schedule, which says when each request was due.
     pub(crate) schedule: Option<Schedule>,
     /// Start and end of the window.
     pub(crate) counted: (Instant, Instant),

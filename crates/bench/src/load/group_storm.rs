@@ -23,7 +23,8 @@ use crate::frames::versions;
 use crate::interrupt;
 
 const LIMIT: Duration = Duration::from_secs(120);
-/// Shorter than the three seconds that clients use, because the heartbeat interval is not being measured.
+/// The interval of heartbeats. It is shorter than the three seconds that clients use, because the heartbeat interval is
+/// not being measured.
 const HEARTBEAT_EVERY: Duration = Duration::from_millis(100);
 const SESSION_TIMEOUT_MS: i32 = 45_000;
 const REBALANCE_TIMEOUT_MS: i32 = 60_000;

@@ -21,7 +21,7 @@ use crate::interrupt::pause;
 const LIMIT: Duration = Duration::from_secs(60);
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 const RECORDS_MAX: i32 = 500;
-/// Shorter than the client's default, because the end of a round waits for it.
+/// How long a fetch waits. It is shorter than the client's default, because the end of a round waits for it.
 const WAIT_MAX_MS: i32 = 100;
 const ACCEPT: i8 = 1;
 /// The epoch with which a member leaves, and with which a session ends.

@@ -8,7 +8,8 @@ use crate::interrupt::pause;
 
 /// The minimum idle share for starting a measurement.
 const IDLE_SHARE: f64 = 0.9;
-/// The kernel counts in ticks of 10 ms, so a shorter time would say too little. A run waits for this about 800 times.
+/// The time over which the idle share is measured. The kernel counts in ticks of 10 ms, so a shorter time would say too
+/// little. A run waits for this about 800 times.
 const MOMENT: Duration = Duration::from_millis(100);
 
 /// Waits until the machine is idle, for at most `limit`. Returns the last observed idle share.

@@ -15,7 +15,7 @@ const PIECE: usize = 1 << 20;
 const FILLER_BYTES: u64 = (1 << 42) - PIECE as u64;
 /// The page cache counts as full if at most this part of the memory is free.
 const FREE_SHARE_MAX: f64 = 0.05;
-/// Some virtual machines drop pages that nobody has used for half a minute.
+/// Some virtual machines drop pages that have not been used for half a minute.
 const KEPT_FOR: Duration = Duration::from_secs(40);
 
 /// Where the pages for new records come from.

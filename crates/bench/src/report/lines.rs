@@ -16,7 +16,7 @@ const GRID: &str = "#e3e6ea";
 pub(super) struct Line {
     /// The server's name.
     pub(super) name: String,
-    /// Its color.
+    /// The color of the line.
     pub(super) color: &'static str,
     /// The points, from left to right.
     pub(super) points: Vec<(f64, f64)>,

@@ -29,7 +29,7 @@ const STORED_BYTES: u64 = 3 * 1100;
 const LEAD_IN_PER_SECOND: u64 = 10_000;
 /// Records are sent for this long before the measurement, while clients connect and followers begin to fetch.
 const LEAD_IN_SECONDS: u64 = 1;
-/// The same while the clients' JVM is new.
+/// Like [`LEAD_IN_SECONDS`], while the clients' JVM is new.
 const COLD_LEAD_IN_SECONDS: u64 = 8;
 
 /// The cases.
@@ -193,7 +193,7 @@ struct Costs {
     idle_share: f64,
     /// The CPU time of all brokers.
     cpu: Duration,
-    /// The part of it that JVMs spent compiling.
+    /// The part of `cpu` that JVMs spent compiling.
     compiler_cpu: Duration,
 }
 

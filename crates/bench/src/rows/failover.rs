@@ -11,7 +11,7 @@ use crate::server::cluster::Cluster;
 use crate::statistics::ENOUGH_ROUNDS;
 
 const PAUSE: &str = "pause_s";
-/// Node 1 is the only controller, so another one must lead.
+/// The node that leads. Node 1 is the only controller, so another one must lead.
 const LEADER: u16 = 2;
 const REPLICAS: [u16; 3] = [LEADER, 3, 1];
 

@@ -14,7 +14,7 @@ use crate::frames::requests;
 use crate::server::cluster::Cluster;
 
 const ROW: u32 = 32;
-/// With fewer and larger ones, the Java consumers alone would keep a core busy.
+/// The number of applications. With fewer and larger ones, the Java consumers alone would keep a core busy.
 const APPLICATIONS: usize = 10;
 const TOPICS_PER_APPLICATION: u64 = 6;
 const PARTITIONS_PER_TOPIC: usize = 100;

@@ -65,7 +65,7 @@ struct Mirroring {
     codec: &'static str,
     shape: Shape,
     records_per_second: u32,
-    /// They last for all rounds, so that MirrorMaker stays warm.
+    /// The two clusters. They last for all rounds, so that MirrorMaker stays warm.
     clusters: RefCell<Option<Clusters>>,
 }
 

@@ -61,7 +61,7 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
         1,
         "produce-tiny",
         "1 record of 100 B per request, 4 connections x 5 in flight, 4 partitions",
-        { throughput(cpu_per_request()) },
+        throughput(cpu_per_request()),
     );
 
     tiny.goals = goals(CPU_PER_REQUEST, 8.0);
@@ -72,7 +72,7 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
         2,
         "produce-default",
         "batches of 16 x 1 KiB, 1 connection x 5 in flight, 1 partition",
-        { throughput(cpu_per_gb()) },
+        throughput(cpu_per_gb()),
     );
 
     default.goals = goals(CPU_PER_GB, 5.0);
@@ -83,7 +83,7 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
         3,
         "produce-100B",
         "batches of 150 x 100 B, 4 connections x 5 in flight, 4 partitions",
-        { throughput(cpu_per_million()) },
+        throughput(cpu_per_million()),
     );
 
     small.goals = goals(CPU_PER_MILLION, 5.0);
@@ -101,7 +101,7 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
         4,
         "produce-large",
         "batches of 1 MiB (1000 x 1 KiB), 4 connections x 5 in flight",
-        { throughput(cpu_per_gb()) },
+        throughput(cpu_per_gb()),
     );
 
     large.goals = goals(CPU_PER_GB, 2.5);
@@ -112,7 +112,7 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
         5,
         "produce-100KB",
         "1 record of 100 KB per batch, 4 connections x 5 in flight",
-        { throughput(cpu_per_gb()) },
+        throughput(cpu_per_gb()),
     );
 
     hundred_kb.goals = goals(CPU_PER_GB, 2.0);

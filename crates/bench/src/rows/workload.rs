@@ -12,7 +12,7 @@ use crate::statistics::ENOUGH_ROUNDS;
 
 pub(super) const RECORDS_PER_SECOND: &str = "records_per_s";
 pub(super) const P99_MS: &str = "p99_ms";
-/// Brokers delete the files of a topic half a second later. After this pause, the wait for an idle machine notices that
+/// Brokers delete the files of a topic half a second later. After this delay, the wait for an idle machine notices that
 /// work, which would otherwise count towards the next measurement.
 pub(super) const UNTIL_DELETION: Duration = Duration::from_millis(400);
 pub(super) const PARTITIONS: i32 = 4;
@@ -41,7 +41,9 @@ impl Workload {
             cpu_per_million(),
             higher(RECORDS_PER_SECOND, "throughput", "records/s"),
         ];
-        metrics.extend((!self.consumes).then(|| lower(P99_MS, "p99", "ms")));
+        if !self.consumes {
+            metrics.push(lower(P99_MS, "p99", "ms"));
+        }
         metrics.push(memory());
 
         let wanted = match self.same_batches {

@@ -96,7 +96,7 @@ fn put(link: &mut Link, contents: &Contents, key: &str, head: &Head) -> Result<R
     Ok(Response::Written(object.version))
 }
 
-/// Without a delimiter, it lists the objects in all subfolders. A broker looks for its uploads in that way.
+/// Lists objects. Without a delimiter, it includes those in all subfolders. A broker looks for its uploads in that way.
 fn list(contents: &Contents, query: &str) -> Response {
     let parameter = |name: &str| {
         let value = query

@@ -61,7 +61,8 @@ impl Client for Azure {
         })
     }
 
-    /// `object_store` deletes only in batches, and then does not tell a missing container from missing objects.
+    /// Deletes objects. `object_store` deletes only in batches, and then does not tell a missing container from missing
+    /// objects.
     fn delete(&self, paths: Vec<Path>) -> BoxStream<'_, Result<(), Failure>> {
         let delete = move |path| async move {
             let request = Request::delete(format!("{}/{path}", self.container_url))

@@ -137,7 +137,7 @@ pub(super) fn in_file(text: &str, profile: &str, setting: &str) -> Option<String
     found.filter(|value| !value.is_empty())
 }
 
-/// No credential has quotes, but files that were written for a shell do.
+/// Removes the quotes around a value. No credential has quotes, but files that were written for a shell do.
 fn unquoted(value: &str) -> &str {
     ['"', '\'']
         .into_iter()
@@ -145,7 +145,7 @@ fn unquoted(value: &str) -> &str {
         .unwrap_or(value)
 }
 
-/// `object_store` panics if a credential does not fit into a header.
+/// Checks that a credential is printable. `object_store` panics if a credential does not fit into a header.
 pub(super) fn printable(what: &str, value: &str) -> Result<String, SettingsError> {
     if value.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Ok(value.to_owned());

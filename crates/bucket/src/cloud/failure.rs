@@ -35,7 +35,8 @@ pub(super) enum Failure {
 }
 
 impl Failure {
-    /// Stores describe errors in XML, and the issuers of tokens mostly in JSON.
+    /// The failure for a response with an error. Stores describe errors in XML, and the issuers of tokens mostly in
+    /// JSON.
     pub(super) fn refused(server: &str, response: &Response<Bytes>) -> Self {
         let body = String::from_utf8_lossy(response.body());
         let json: serde_json::Value = serde_json::from_str(&body).unwrap_or_default();
@@ -100,7 +101,8 @@ impl Failure {
         Some((status.as_u16(), code))
     }
 
-    /// The status alone could also come from a missing bucket, or from a proxy without a route.
+    /// Whether the object is missing. The status alone could also come from a missing bucket, or from a proxy without a
+    /// route.
     pub(super) fn is_missing_object(&self) -> bool {
         matches!(self.answer(), Some((404, "NoSuchKey" | "BlobNotFound")))
     }
@@ -119,7 +121,7 @@ impl Failure {
         let text = format!("{context}: {self}");
 
         match self.answer() {
-            _ if self.pause().is_some() => BucketError::Unavailable(text),
+            _ if self.retry_delay().is_some() => BucketError::Unavailable(text),
             // The next attempt has a new token.
             Some((_, "ExpiredToken" | "TokenRefreshRequired")) => BucketError::Unavailable(text),
             Some((401 | 403, _)) => BucketError::Denied(text),
@@ -130,8 +132,8 @@ impl Failure {
         }
     }
 
-    /// The pause before the first repetition, if that may help.
-    pub(super) fn pause(&self) -> Option<Duration> {
+    /// The delay before the first repetition, if that may help.
+    pub(super) fn retry_delay(&self) -> Option<Duration> {
         let short = Duration::from_millis(100);
 
         match self.answer() {

@@ -45,8 +45,11 @@ pub(crate) fn plan(settings: &BucketSettings) -> Result<Plan, SettingsError> {
     let json = settings.text(names::GCS_JSON).map(str::to_owned);
     let mut file = settings.text(names::GCS_FILE);
     if json.is_none() && file.is_none() && !settings.asks_instance() {
-        let default = settings.variable("GOOGLE_APPLICATION_CREDENTIALS");
-        let default = default.filter(|_| settings.switch(names::GCS_DEFAULT) != Some(false));
+        let default = if settings.switch(names::GCS_DEFAULT) == Some(false) {
+            None
+        } else {
+            settings.variable("GOOGLE_APPLICATION_CREDENTIALS")
+        };
         file = Some(default.ok_or_else(|| missing(&[names::GCS_FILE, names::GCS_JSON]))?);
     }
 
@@ -83,7 +86,7 @@ pub(crate) fn plan(settings: &BucketSettings) -> Result<Plan, SettingsError> {
     })
 }
 
-/// The error of a parser could quote the secret.
+/// The error for malformed credentials. The error of a parser could quote the secret.
 fn malformed() -> SettingsError {
     SettingsError(
         "Google's credentials must be JSON with the key of a service account, or an access_token"
@@ -95,7 +98,7 @@ fn malformed() -> SettingsError {
 #[derive(Debug)]
 struct MachineIdentity {
     transport: Transport,
-    /// With the time of its renewal.
+    /// The token, with the time of its renewal.
     token: Mutex<Option<(Arc<GcpCredential>, Instant)>>,
 }
 

@@ -31,7 +31,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRIES_MAX: u32 = 2;
 /// A request that fails later than this is left to the caller, which has its own retries.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(5);
-/// An upload is handed over in such pieces, so that its progress shows.
+/// The size of the pieces in which an upload is handed over, so that its progress shows.
 const PIECE_BYTES: usize = 64 * 1024;
 /// The greatest size of a batch, and so of an object.
 const RESPONSE_BYTES_MAX: usize = 1 << 31;
@@ -43,7 +43,7 @@ const RESERVED_BYTES_MAX: u64 = 64 << 20;
 pub(super) struct Checksum {
     pub(super) header: &'static str,
     pub(super) value: String,
-    /// Signs the request anew, if the signature has to cover the header.
+    /// The key that signs the request again, if the signature has to cover the header.
     pub(super) key: Option<Arc<SharedKey>>,
 }
 
@@ -51,9 +51,9 @@ pub(super) struct Checksum {
 pub(super) struct Transport {
     endpoint: Uri,
     store: Arc<HttpClient>,
-    /// For the issuers of tokens. A machine without certificates can still use a store without TLS.
+    /// The client for the issuers of tokens. A machine without certificates can still use a store without TLS.
     issuers: Result<Arc<HttpClient>, SettingsError>,
-    /// For the instance metadata service, if it may be asked. A proxy would ask that of its own machine.
+    /// The client for the instance metadata service, if it may be asked. A proxy would ask that of its own machine.
     instance: Option<Arc<HttpClient>>,
 }
 
@@ -144,9 +144,9 @@ impl Transport {
             let result = self.attempt(request.clone()).await;
             retries += 1;
 
-            match result.as_ref().err().and_then(Failure::pause) {
-                Some(pause) if retries <= RETRIES_MAX && started.elapsed() < RETRY_TIME_MAX => {
-                    sleep(pause * retries).await;
+            match result.as_ref().err().and_then(Failure::retry_delay) {
+                Some(delay) if retries <= RETRIES_MAX && started.elapsed() < RETRY_TIME_MAX => {
+                    sleep(delay * retries).await;
                 }
                 _ => return result,
             }

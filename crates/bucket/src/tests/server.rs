@@ -31,10 +31,10 @@ pub(super) struct Server {
     network: Arc<SimulatedNetwork>,
     disk: Arc<SimulatedDisk>,
     certificate: String,
-    /// Without one, the server stays silent. An empty one closes the connection.
+    /// The prepared answers. Without one, the server stays silent. An empty one closes the connection.
     pub(super) answers: Mutex<VecDeque<String>>,
     pub(super) requests: Mutex<VecDeque<String>>,
-    /// Those to which a connection was wanted.
+    /// The hosts to which a connection was wanted.
     pub(super) hosts: Mutex<Vec<String>>,
     /// Slows down both directions.
     pub(super) time_per_byte: Mutex<Duration>,

@@ -65,11 +65,12 @@ pub(crate) fn client_of_listener(config: &ServerConfig, listener: &Listener) -> 
     let mut properties = Properties::default();
     properties.set("security.protocol", listener.protocol.name());
 
-    for property in TRUST.into_iter().filter(|_| listener.protocol.has_tls()) {
-        config
-            .text_of_listener(&listener.name, property)
-            .iter()
-            .for_each(|value| properties.set(property, value));
+    if listener.protocol.has_tls() {
+        for property in TRUST {
+            if let Some(value) = config.text_of_listener(&listener.name, property) {
+                properties.set(property, &value);
+            }
+        }
     }
 
     properties

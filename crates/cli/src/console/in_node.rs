@@ -30,7 +30,7 @@ pub(crate) struct PendingConsole {
 }
 
 impl PendingConsole {
-    /// `None` if the node has no console. Blocks.
+    /// Checks the settings. `None` if the node has no console. Blocks.
     ///
     /// # Errors
     /// If the operator has asked for a console that is unsafe or cannot work.
@@ -53,7 +53,8 @@ impl PendingConsole {
             .and_then(|listener| Ok((listener, client_of(config, listener)?)));
         let (listener, (properties, identity)) = match client {
             Ok(client) => client,
-            // Nobody has asked for the default console, and brokers and controllers may share their variables.
+            // The operator has not asked for the default console, and brokers and controllers may share their
+            // variables.
             Err(error) if address.is_none() || config.listeners.is_empty() => {
                 tracing::info!("there is no console: {error}");
                 return Ok(None);

@@ -11,7 +11,7 @@ pub(super) struct Addresses<'a> {
     pub(super) cluster: &'a DevCluster<'a>,
     /// The URL of the console, unless it is turned off.
     pub(super) console: Option<&'a str>,
-    /// The same for the schema registry.
+    /// The URL of the schema registry, unless it is turned off.
     pub(super) registry: Option<&'a str>,
     pub(super) control: SocketAddr,
 }

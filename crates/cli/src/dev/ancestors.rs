@@ -15,20 +15,22 @@ use rustix::process::{Pid, test_kill_process};
 struct ProcessFacts {
     parent: i32,
     group: i32,
-    /// Whether it is a shell that runs one command line for its parent, which may have given it a group of its own.
+    /// Whether the process is a shell that runs one command line for its parent, which may have given it a group of its
+    /// own.
     is_shell_command: bool,
 }
 
 /// The parent, and the processes above it that are watched.
 pub(super) struct Ancestors {
-    /// `None` if it had ended before this process could ask.
+    /// The id of the parent. `None` if it had ended before this process could ask.
     parent: Option<u32>,
-    /// From the grandparent upwards.
+    /// The ids of the other watched processes, from the grandparent upwards.
     further: Vec<i32>,
 }
 
 impl Ancestors {
-    /// A job that ignores SIGHUP, as under `nohup`, is meant to outlast whatever has started it.
+    /// Finds the processes to watch. A job that ignores SIGHUP, as under `nohup`, is meant to outlast whatever has
+    /// started it.
     pub(super) fn find(ignores_hangup: bool) -> Self {
         let parent = parent_id();
 
@@ -44,7 +46,7 @@ impl Ancestors {
         });
 
         Self {
-            parent: Some(parent).filter(|_| !is_adopted()),
+            parent: if is_adopted() { None } else { Some(parent) },
             further,
         }
     }
@@ -55,8 +57,8 @@ impl Ancestors {
         Duration::from_millis(if needs_ps { 1000 } else { 100 })
     }
 
-    /// Names one that has ended. The kernel's signal for this would arrive when the parent's *thread* ends, and test
-    /// runners have pools of threads.
+    /// Names an ancestor that has ended. The kernel's signal for this would arrive when the parent's *thread* ends, and
+    /// test runners have pools of threads.
     pub(super) fn ended(&self) -> Option<String> {
         if self.parent != Some(parent_id()) {
             return Some("the process that has started dohle dev".to_owned());
@@ -135,7 +137,7 @@ fn ps(id: i32, columns: &[&str]) -> Option<String> {
     Some(String::from_utf8_lossy(&ps.output().ok()?.stdout).into_owned())
 }
 
-/// A process has ended although its own parent has not waited for it yet.
+/// Whether a process has ended, even if its own parent has not waited for it yet.
 fn has_ended(id: i32) -> bool {
     #[cfg(target_os = "linux")]
     if !dohle_seams::os::is_portable()

@@ -46,10 +46,11 @@ impl<'a> DevCluster<'a> {
             let (config, warnings) =
                 layout::resolve(self.layout.overrides.iter().chain(&properties))?;
             layout::check_access(&config)?;
-            warnings
-                .iter()
-                .filter(|_| id == 1)
-                .for_each(|warning| say(warning));
+            if id == 1 {
+                for warning in &warnings {
+                    say(warning);
+                }
+            }
 
             if LiveDisk.facts(&log_dir.join("meta.properties"))?.is_none() {
                 check_room(&log_dir, &config)?;

@@ -21,8 +21,8 @@ use super::readiness::{Probe, START_MAX};
 const LINE_BYTES_MAX: u64 = 64;
 /// How long a client may take to send its line.
 const LINE_TIME_MAX: Duration = Duration::from_secs(10);
-/// The pause after a connection could not be accepted, for example for lack of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// The delay after a connection could not be accepted, for example for lack of file descriptors.
+const ACCEPT_DELAY: Duration = Duration::from_millis(100);
 
 /// Serves all connections side by side, because `start` may wait for a node that another connection starts.
 pub(super) async fn serve(
@@ -35,7 +35,7 @@ pub(super) async fn serve(
         tokio::select! {
             accepted = listener.accept() => match accepted {
                 Ok((stream, _)) => connections.push(answer(stream, cluster, probe)),
-                Err(_) => sleep(ACCEPT_PAUSE).await,
+                Err(_) => sleep(ACCEPT_DELAY).await,
             },
             Some(()) = connections.next() => {}
         }

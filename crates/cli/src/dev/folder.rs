@@ -153,7 +153,7 @@ fn check_complete(folder: &Path, node_count: u8) -> anyhow::Result<()> {
         Some(missing) if paths.iter().any(has_partitions) => {
             let missing = missing.display();
             bail!(
-                "--data: {missing} is missing, or has lost its files: put it back, or begin anew with another folder"
+                "--data: {missing} is missing, or has lost its files: put it back, or start over with another folder"
             )
         }
         _ => Ok(()),
@@ -197,7 +197,7 @@ pub(super) fn run_janitor() -> anyhow::Result<ExitCode> {
     let parent = std::env::temp_dir();
     let path = std::path::absolute(parent.join(format!("dohle-dev-{}", LiveRandomness.uuid())))?;
 
-    // Whoever ends all processes of a test run must not end this one before its work is done.
+    // A program that ends all processes of a test run must not end this one before its work is done.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_io()
         .build()?;

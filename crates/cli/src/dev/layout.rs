@@ -52,7 +52,8 @@ impl Layout {
         (1..).take(self.ports.len())
     }
 
-    /// The nodes with ids up to this are controllers. Two controllers would survive no failure.
+    /// The number of controllers. The nodes with ids up to this are controllers. Two controllers would survive no
+    /// failure.
     pub(super) fn controller_count(&self) -> usize {
         if self.ports.len() < COPIES_MAX {
             1

@@ -83,7 +83,7 @@ impl NodeProcess {
         self.is_frozen
     }
 
-    /// `None` while the process lives.
+    /// The exit status, or `None` while the process lives.
     pub(super) fn exit_status(&mut self) -> Option<ExitStatus> {
         self.process.try_wait().ok().flatten()
     }
@@ -122,7 +122,7 @@ impl NodeProcess {
         let _ = self.process.kill();
     }
 
-    /// Returns whether the process still lived. The id of one that has ended may belong to another one.
+    /// Sends a signal. Returns whether the process still lived. The id of one that has ended may belong to another one.
     fn signal(&mut self, signal: Signal) -> io::Result<bool> {
         let lives = self.exit_status().is_none();
         if lives {

@@ -15,8 +15,8 @@ use super::say;
 
 /// How long a start of the cluster or of a node may take.
 pub(super) const START_MAX: Duration = Duration::from_secs(60);
-/// The pause between two questions to a node.
-const PAUSE: Duration = Duration::from_millis(3);
+/// The delay between two requests to a node.
+const POLL_INTERVAL: Duration = Duration::from_millis(3);
 /// How long one question may take. The node may have been frozen in the meantime.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
@@ -100,7 +100,7 @@ impl<'a> Probe<'a> {
             if !self.cluster.has_quorum() || self.all_see(&is_in_sync).await {
                 return Ok(());
             }
-            sleep(PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
 
         bail!("node {id} has stopped before it was in sync")
@@ -108,7 +108,7 @@ impl<'a> Probe<'a> {
 
     async fn wait_until_all_see(&self, condition: impl Fn(&MetadataResponse) -> bool) {
         while !self.all_see(&condition).await {
-            sleep(PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -143,7 +143,8 @@ impl<'a> Probe<'a> {
             .await
     }
 
-    /// Has a broker create them as it would for the first client, which would have to ask again after a pause.
+    /// Has a broker create the internal topics as it would for the first client, which would have to ask again after a
+    /// delay.
     async fn create_internal_topics(&self) -> anyhow::Result<()> {
         // The key of a share coordinator names a partition. Other coordinators take any key.
         let key = format!("dohle-dev:{}:0", Uuid::ZERO);

@@ -25,7 +25,7 @@ pub(crate) struct PendingRegistry {
 }
 
 impl PendingRegistry {
-    /// `None` if the node has no registry. Blocks.
+    /// Checks the settings. `None` if the node has no registry. Blocks.
     ///
     /// # Errors
     /// If the operator has asked for a registry that cannot work.

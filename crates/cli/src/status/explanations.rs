@@ -359,7 +359,7 @@ fn add_hanging(output: &mut Output, hanging: &HangingTransactions, aborts: &Abor
     }
 }
 
-/// As everywhere in `dohle status`, what the ACLs hide is no failure.
+/// Whether an answer about a partition is missing. As everywhere in `dohle status`, what the ACLs hide is no failure.
 fn is_unanswered(held: &HeldPartition) -> bool {
     held.first_offset
         .as_ref()

@@ -41,7 +41,8 @@ impl AbortCommands {
         }
     }
 
-    /// With the start offset, a command that is run late or twice cannot abort a later transaction of the producer.
+    /// The command that aborts a transaction. With the start offset, a command that is run late or twice cannot abort a
+    /// later transaction of the producer.
     fn command(&self, transaction: &PartitionTransaction) -> String {
         let PartitionTransaction {
             partition: (topic, index),
@@ -82,7 +83,8 @@ impl AbortCommands {
         }
     }
 
-    /// All that were found. It is `null` rather than empty if the search was left out or has failed.
+    /// All hanging transactions that were found, as JSON. It is `null` rather than empty if the search was left out or
+    /// has failed.
     pub(super) fn json(&self, hanging: Option<&HangingTransactions>) -> Value {
         let Some(hanging) = hanging.filter(|it| it.failure.is_none() || !it.found.is_empty())
         else {
@@ -104,7 +106,7 @@ impl AbortCommands {
     }
 }
 
-/// An option whose value passes a shell unchanged, and is not taken for another option.
+/// An option whose value passes a shell unchanged, and is not mistaken for another option.
 fn option(name: &str, value: &str) -> String {
     let separator = if value.starts_with('-') { '=' } else { ' ' };
 

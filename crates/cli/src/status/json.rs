@@ -175,8 +175,14 @@ pub(super) fn rebalances(groups: &BTreeMap<String, Vec<Rebalance>>) -> Value {
 pub(super) fn lags(lags: &GroupLags) -> Value {
     let with_lag = |mut object: Value, lag: Lag| {
         let is_known = lag.unknown_partition_count == 0;
-        object["lag_records"] = lag.records.filter(|_| is_known).into();
-        object["lag_ms"] = milliseconds(lag.age.filter(|_| is_known && !lag.lacks_an_age)).into();
+        let records = if is_known { lag.records } else { None };
+        let age = if is_known && !lag.lacks_an_age {
+            lag.age
+        } else {
+            None
+        };
+        object["lag_records"] = records.into();
+        object["lag_ms"] = milliseconds(age).into();
         object
     };
 
@@ -210,7 +216,7 @@ pub(super) fn lags(lags: &GroupLags) -> Value {
     json!({ "groups": groups })
 }
 
-/// `held` has the partitions of each transaction, if they are known.
+/// The transactions as JSON. `held` has the partitions of each transaction, if they are known.
 pub(super) fn transactions(
     open: &OpenTransactions,
     held: Option<&BTreeMap<String, Vec<HeldPartition>>>,
@@ -257,7 +263,7 @@ pub(super) fn replicas(found: &OutOfSyncReplicas) -> Value {
     json!({ "replicas": replicas, "omitted": found.omitted })
 }
 
-/// `counts` has the number of partitions of each topic.
+/// Tiered storage as JSON. `counts` has the number of partitions of each topic.
 pub(super) fn tiering(storage: &RemoteStorage, counts: &BTreeMap<&str, usize>) -> Value {
     let with_amounts = |mut object: Value, log: &TieredLog, partition_count: usize| {
         let amounts = log.amounts(partition_count);

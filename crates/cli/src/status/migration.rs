@@ -21,7 +21,7 @@ const START_DOHLE: &str = "dohle server --config server.properties";
 const START_KAFKA: &str = "kafka-server-start.sh server.properties";
 const START_BROKER: &str = "dohle server --config server-broker.properties";
 
-/// `None` unless a node runs Apache Kafka or can return to it.
+/// The state of a migration. `None` unless a node runs Apache Kafka or can return to it.
 pub(super) fn observe(health: &ClusterHealth, programs: &ClusterPrograms) -> Option<Migration> {
     let reported = programs.controllers.as_deref().unwrap_or_default();
     let has_kafka = programs
@@ -167,7 +167,7 @@ fn voters(
 
         Member {
             id,
-            program: program(id).or(leading.filter(|_| follows)),
+            program: program(id).or(if follows { leading } else { None }),
             state,
         }
     };
@@ -205,7 +205,7 @@ pub(super) fn section(migration: &Migration, health: &ClusterHealth) -> (String,
 
     let mut text = format!("\nmigration\n{}", table(&rows));
 
-    // Only an active controller tells the voters. The registrations include observers, and controllers that were
+    // Only an active controller reports the voters. The registrations include observers, and controllers that were
     // removed.
     let knows_voters = matches!(health.quorum, Some(Ok(_)));
     if !knows_voters && !migration.voters.is_empty() {

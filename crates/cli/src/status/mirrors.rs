@@ -6,7 +6,7 @@ use dohle_client::admin::{named, rounded_time};
 use super::output::Output;
 use super::text::amount;
 
-/// It is empty without mirrors and read-only topics.
+/// The section about mirrors. It is empty without mirrors and read-only topics.
 pub(super) fn section(mirrors: &Mirrors) -> String {
     let mut output = Output::default();
     output.table(
@@ -35,7 +35,9 @@ fn row(mirror: &MirrorDescription) -> [String; 6] {
             .values()
             .filter(|it| it.state == Some(state) && it.state != mirror.state)
             .count();
-        topics.extend((count > 0).then(|| format!("{count} {}", state.name())));
+        if count > 0 {
+            topics.push(format!("{count} {}", state.name()));
+        }
     }
 
     let lag = mirror.current_lag();
@@ -261,7 +263,8 @@ pub(super) mod tests {
 
         check(
             |_, it| {
-                (it.state, it.partitions[0].contact_age_ms) = (MirrorState::Paused.code(), 600_000)
+                it.state = MirrorState::Paused.code();
+                it.partitions[0].contact_age_ms = 600_000;
             },
             0,
             "1 paused unknown",

@@ -12,7 +12,7 @@ use super::text::{coded, printable, table};
 /// The answer of a command in both of its forms.
 pub(super) struct Report {
     pub(super) text: String,
-    /// An object.
+    /// The answer as a JSON object.
     pub(super) json: Value,
     /// Whether the command exits with 0.
     pub(super) is_success: bool,

@@ -60,7 +60,7 @@ impl Overview {
         report
     }
 
-    /// It is a success if all is well as far as the user may see.
+    /// The report to show. It is a success if all is well as far as the user may see.
     fn shown(&self) -> Report {
         let waiting = self.waiting_voters();
         let (text, mut is_success) = report(&self.health, &self.builds, &waiting);
@@ -146,7 +146,7 @@ pub(super) async fn wait(
 }
 
 fn tell(text: &str) {
-    // There is nobody left to report an error to.
+    // There is nowhere left to report an error to.
     let _ = writeln!(std::io::stderr(), "{}", printable(text));
 }
 

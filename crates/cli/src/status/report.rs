@@ -19,7 +19,7 @@ const SHARE_GROUPS_MAX: usize = 10;
 const NOTES_MAX: usize = 10;
 
 /// Returns the report, and whether all is well. The `waiting` voters are silent as a migration intends.
-/// `builds` has the version and the commit of each broker that has told them.
+/// `builds` has the version and the commit of each broker that has reported them.
 pub(super) fn report(
     cluster: &ClusterHealth,
     builds: &BTreeMap<i32, String>,

@@ -6,7 +6,7 @@ use dohle_client::admin::Program;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Member {
     pub(super) id: i32,
-    /// What it runs, or ran last. `None` if that is not known.
+    /// What the member runs, or ran last. `None` if that is not known.
     pub(super) program: Option<Program>,
     pub(super) state: State,
 }
@@ -28,7 +28,7 @@ pub(super) enum State {
 /// A cluster in which a node runs Apache Kafka or can return to it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Migration {
-    /// Ordered by id, like the voters.
+    /// The brokers, ordered by id like the voters.
     pub(super) brokers: Vec<Member>,
     pub(super) voters: Vec<Member>,
     /// The nodes on which one process of Dohle has both roles.
@@ -63,7 +63,7 @@ pub(super) enum Verdict {
     Safe,
     /// The node is down already, so the step only has to be finished.
     UnderWay,
-    /// With each reason.
+    /// The node must not be stopped, for each of these reasons.
     NotSafe(Vec<String>),
 }
 
@@ -174,7 +174,12 @@ impl Migration {
 
     fn step(&self, action: Action, node: i32) -> Step {
         let stops_broker = self.stops_broker(action, node);
-        let stopped = [self.broker(node).filter(|_| stops_broker), self.voter(node)];
+        let broker = if stops_broker {
+            self.broker(node)
+        } else {
+            None
+        };
+        let stopped = [broker, self.voter(node)];
         let stopped: Vec<&Member> = stopped.into_iter().flatten().collect();
 
         // The two processes of a split node stop and start one after the other. Its controller counts only if the
@@ -223,7 +228,7 @@ impl Migration {
             && self.damaged.contains(&node)
         {
             reasons.push(format!(
-                "broker {node} lacks records, which Kafka would hide: copy these replicas anew, or accept the loss"
+                "broker {node} lacks records, which Kafka would hide: copy these replicas again, or accept the loss"
             ));
         }
 

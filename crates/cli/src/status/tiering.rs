@@ -43,7 +43,7 @@ pub(super) fn section(cluster: &ClusterHealth) -> String {
     output.into_section()
 }
 
-/// The subcommand.
+/// Runs `dohle status tiering`.
 pub(super) async fn explain(admin: &Admin, topic: Option<&str>) -> Result<Report, ClientError> {
     let storage = admin.describe_remote_storage(topic).await?;
     let mut output = Output::default();
@@ -64,7 +64,9 @@ pub(super) async fn explain(admin: &Admin, topic: Option<&str>) -> Result<Report
         .collect();
     let is_known = add_topics(&mut output, &storage, &counts, usize::MAX);
 
-    if let Some(name) = topic.filter(|_| !storage.topics.is_empty()) {
+    if let Some(name) = topic
+        && !storage.topics.is_empty()
+    {
         add_partitions(&mut output, &storage, name, counts[name]);
     }
 
@@ -125,7 +127,8 @@ fn add_buckets(output: &mut Output, storage: &RemoteStorage) {
     storage.note().inspect(|note| output.line(note));
 }
 
-/// Begins with the topics that need attention. `counts` has their numbers of partitions. Returns whether all is known.
+/// Adds the topics, beginning with those that need attention. `counts` has their numbers of partitions. Returns whether
+/// all is known.
 fn add_topics(
     output: &mut Output,
     storage: &RemoteStorage,

@@ -26,7 +26,8 @@ pub(crate) struct LagPoint {
 }
 
 impl LagPoint {
-    /// A lag that lacks partitions counts as unknown, because the smaller sum would look like progress.
+    /// Creates a point. A lag that lacks partitions counts as unknown, because the smaller sum would look like
+    /// progress.
     fn new(time_ms: i64, lag: Lag) -> Self {
         let lag = if lag.unanswered_partition_count() == 0 {
             lag
@@ -76,7 +77,7 @@ pub(crate) struct Samples {
     /// Why the latest sample has no end offsets, if it has none.
     pub(crate) traffic_error: Option<ClientError>,
     lags: BTreeMap<String, VecDeque<LagPoint>>,
-    /// The latest first.
+    /// The watched groups, the latest first.
     watched: VecDeque<String>,
     end_offsets: Option<(i64, Offsets)>,
 }
@@ -219,13 +220,12 @@ impl Samples {
             Some((_, group)) if group.total().records > Some(0) => group.total().age,
             _ => self.lag_error.is_none().then_some(Duration::ZERO),
         };
-        let longest = longest.filter(|_| {
-            totals
-                .iter()
-                .all(|(_, lag)| lag.unanswered_partition_count() == 0)
-        });
-        self.longest_lags
-            .extend(longest.map(|age| (now_ms, age.as_secs_f64())));
+        let is_complete = totals
+            .iter()
+            .all(|(_, lag)| lag.unanswered_partition_count() == 0);
+        if is_complete && let Some(age) = longest {
+            self.longest_lags.push_back((now_ms, age.as_secs_f64()));
+        }
 
         let is_needed = |id: &String| {
             self.watched.contains(id) || self.furthest_behind.iter().any(|(it, _)| it == id)
@@ -264,7 +264,7 @@ impl Samples {
         {
             let seconds = (now_ms - earlier_ms) as f64 / 1000.0;
             for (partition, offset) in &offsets {
-                // Nothing is known about the growth of a partition that was missing, or has been created anew.
+                // Nothing is known about the growth of a partition that was missing, or has been created again.
                 let growth = earlier
                     .get(partition)
                     .map_or(0, |earlier| offset.saturating_sub(*earlier));

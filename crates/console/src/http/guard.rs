@@ -44,11 +44,12 @@ pub(super) fn protect(headers: &mut HeaderMap) {
 /// The value of a header that occurs exactly once.
 pub(super) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     let mut values = headers.get_all(name).iter();
-    values
-        .next()
-        .filter(|_| values.next().is_none())?
-        .to_str()
-        .ok()
+    let value = values.next()?;
+    if values.next().is_some() {
+        return None;
+    }
+
+    value.to_str().ok()
 }
 
 /// Whether the browser says that a page of another origin has caused the request.
@@ -139,13 +140,12 @@ pub(super) fn forwarded_for(headers: &HeaderMap) -> Option<IpAddr> {
         .or_else(|| last.parse().ok().map(|address: SocketAddr| address.ip()))
 }
 
-/// The port does not matter: a tunnel changes it, and a name server cannot.
+/// Whether a host is one of the console's. The port does not matter: a tunnel changes it, and a name server cannot.
 fn is_known(settings: &Settings, local_address: IpAddr, authority: &str) -> bool {
-    let Some(authority) = authority
-        .parse::<Authority>()
-        .ok()
-        .filter(|_| !authority.contains('@'))
-    else {
+    if authority.contains('@') {
+        return false;
+    }
+    let Ok(authority) = authority.parse::<Authority>() else {
         return false;
     };
 

@@ -7,7 +7,8 @@ use percent_encoding::percent_decode;
 
 use super::response::PageError;
 
-/// A request with more fields is refused, because each takes far more memory than its text.
+/// The most fields of a request. A request with more fields is refused, because each takes far more memory than its
+/// text.
 const FIELDS_MAX: usize = 100_000;
 
 /// The fields of a query or a form, in their order. A name may occur several times.

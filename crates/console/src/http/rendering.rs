@@ -22,7 +22,7 @@ use crate::ui::{self, ASSETS, Frame, Page, Section, Tone};
 const HTML: &str = "text/html; charset=utf-8";
 /// Without this header, nginx holds the parts of a response back.
 const UNBUFFERED: (HeaderName, &str) = (HeaderName::from_static("x-accel-buffering"), "no");
-/// Longer names of files are cut.
+/// The longest name of a downloaded file. Longer names of files are cut.
 const FILE_NAME_MAX: usize = 200;
 
 pub(super) type HttpResponse = hyper::Response<Body>;
@@ -37,7 +37,7 @@ fn response(status: StatusCode, headers: &[(HeaderName, &str)], body: Body) -> H
     response
 }
 
-/// `value` is ASCII without control characters.
+/// Sets a header. `value` is ASCII without control characters.
 pub(super) fn set_header(response: &mut HttpResponse, name: HeaderName, value: &str) {
     response.headers_mut().insert(
         name,
@@ -114,10 +114,8 @@ pub(super) fn page(visit: &Visit, status: StatusCode, page: &Page) -> HttpRespon
 
 /// The frame of a page at once, and its content when that is `ready`. The status has left by then, so it is 200.
 pub(super) fn late_page(visit: &Visit, ready: LocalBoxFuture<'static, PageResult>) -> HttpResponse {
-    let (visit, beginning) = (
-        visit.clone(),
-        ui::waiting_document(&frame(visit), section(visit)),
-    );
+    let beginning = ui::waiting_document(&frame(visit), section(visit));
+    let visit = visit.clone();
     let rest = async move {
         let (status, page) = match ready.await {
             Ok(Response::Page(page)) => (StatusCode::OK, page),

@@ -33,7 +33,7 @@ pub(crate) struct Visit {
 }
 
 impl Visit {
-    /// The visit of somebody without a session to `target`, a path with a query. A proxy may or may not remove its
+    /// The visit of a visitor without a session to `target`, a path with a query. A proxy may or may not remove its
     /// prefix.
     pub(super) fn of(context: &Arc<Context>, target: &str) -> Result<Self, PageError> {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));

@@ -19,7 +19,7 @@ pub(crate) struct Route {
     pub(super) method: Method,
     pub(super) pattern: &'static str,
     pub(super) page: PageFunction,
-    /// Whether it answers with events or a file.
+    /// Whether the route answers with events or a file.
     pub(super) is_stream: bool,
 }
 

@@ -33,7 +33,7 @@ const FORM_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// How long a page function may take, with all its calls.
 const PAGE_TIME_MAX: Duration = Duration::from_secs(120);
 
-/// If a page takes longer, a browser gets its frame first.
+/// If a page takes longer than this, a browser gets its frame first.
 const FRAME_TIME_MAX: Duration = Duration::from_millis(1500);
 /// How long the search for the cause of a timeout may take.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(2);
@@ -42,7 +42,8 @@ const PROBE_TIME_MAX: Duration = Duration::from_secs(2);
 pub(crate) struct Service {
     pub(super) context: Arc<Context>,
     admission: Admission,
-    /// Contains the port, because browsers send the cookies of a host to all its ports.
+    /// The name of the session's cookie. It contains the port, because browsers send the cookies of a host to all its
+    /// ports.
     cookie_name: String,
     sessions: Sessions,
     attempts: RefCell<LoginAttempts>,
@@ -123,9 +124,11 @@ impl Service {
 
     /// The address of the browser. Anybody can send the header, so it counts only if the operator vouches for it.
     fn visitor(&self, addresses: Addresses, head: &Parts) -> IpAddr {
-        guard::forwarded_for(&head.headers)
-            .filter(|_| self.context.settings.proxy_reports_address)
-            .unwrap_or(addresses.peer)
+        if !self.context.settings.proxy_reports_address {
+            return addresses.peer;
+        }
+
+        guard::forwarded_for(&head.headers).unwrap_or(addresses.peer)
     }
 
     async fn dispatch(
@@ -252,7 +255,8 @@ fn run(page: &PageFunction, request: Request) -> LocalBoxFuture<'static, PageRes
     finished.boxed_local()
 }
 
-/// A call that has timed out does not say why. If no broker can be reached, a new connection does.
+/// Adds the cause to an error. A call that has timed out does not say why. If no broker can be reached, a new
+/// connection does.
 async fn with_cause(error: PageError, viewer: &Viewer) -> PageError {
     if viewer.is_unanswered() {
         return error;

@@ -148,8 +148,8 @@ impl Received {
 /// Sends a request for the host `localhost`, unless `headers` name another.
 async fn open(console: &Console, request: &str, headers: &[&str], form: &str) -> TcpStream {
     let mut stream = TcpStream::connect(console.address()).await.unwrap();
-    let host =
-        Some("Host: localhost").filter(|_| !headers.iter().any(|line| line.starts_with("Host:")));
+    let has_host = headers.iter().any(|line| line.starts_with("Host:"));
+    let host = (!has_host).then_some("Host: localhost");
     let length = format!("Content-Length: {}", form.len());
     let common = [
         "Connection: close",

@@ -18,9 +18,9 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
 /// An address within the console, with the path prefix of a proxy. Templates can use it as the value of an attribute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Url {
-    /// Encoded, and without a slash at its end.
+    /// The path prefix, encoded and without a slash at its end.
     prefix: String,
-    /// Encoded. Each segment begins with a slash, so the path of the overview is empty.
+    /// The encoded path. Each segment begins with a slash, so the path of the overview is empty.
     path: String,
     query: Vec<(String, String)>,
 }
@@ -147,7 +147,7 @@ pub(super) fn decode_segment(segment: &str) -> Option<String> {
                 name.push(char::from(byte));
                 name.push_str(&part[2..]);
             }
-            // Somebody has typed the name as it is.
+            // A viewer has typed the name as it is.
             _ => name.extend(["~", part]),
         }
     }

@@ -122,7 +122,7 @@ async fn list(request: Request) -> PageResult {
         .into())
 }
 
-/// `None` if the ACL has a value that this release does not know.
+/// The address that removes an ACL. `None` if the ACL has a value that this release does not know.
 fn removal_url(
     request: &Request,
     pattern: &ResourcePattern,
@@ -219,7 +219,7 @@ struct AclGroup {
 }
 
 impl AclGroup {
-    /// Takes the names exactly as they are.
+    /// Reads ACLs, and takes their names exactly as they are.
     fn read(values: &Parameters) -> Result<Self, PageError> {
         let operation = |name: &str| {
             let found = operations().find(|operation| operation_name(*operation) == name);
@@ -280,7 +280,7 @@ impl AclGroup {
             .map_or(Ok(acls), |flaw| Err(PageError::invalid(flaw)))
     }
 
-    /// Why `kafka-acls` would refuse these ACLs, or take them for others. Other clients can create such ACLs all the
+    /// Why `kafka-acls` would refuse these ACLs, or mistake them for others. Other clients can create such ACLs all the
     /// same.
     fn flaw(&self) -> Option<String> {
         let supported = supported_operations(self.pattern.resource_type);
@@ -328,7 +328,11 @@ impl AclGroup {
 
     /// The arguments of `kafka-acls` that name exactly these ACLs, if there are any.
     fn arguments(&self) -> Option<Vec<String>> {
-        let permission = word(&PERMISSIONS, self.permission).filter(|_| self.flaw().is_none())?;
+        let permission = word(&PERMISSIONS, self.permission)?;
+        if self.flaw().is_some() {
+            return None;
+        }
+
         let mut arguments = vec![format!("--{permission}-principal"), self.principal.clone()];
 
         if self.host != "*" {

@@ -216,7 +216,7 @@ fn controllers(quorum: &QuorumInfo) -> Markup {
                 false => html! { (ui::badge(Tone::Info, "Active")) " " (ui::muted(html! { "in epoch " (quorum.leader_epoch) })) },
             },
             ui::or_absent((is_follower && controller.silence.is_some()).then(|| ui::number(controller.entries_behind))),
-            ui::or_absent(controller.silence.filter(|_| is_follower).map(|time| html! { (ui::duration(time)) " ago" })),
+            ui::or_absent(if is_follower { controller.silence.map(|time| html! { (ui::duration(time)) " ago" }) } else { None }),
         ]
     });
 
@@ -248,7 +248,7 @@ pub(super) fn broker_link(request: &Request, id: i32) -> Markup {
     ui::link(request.url(&["brokers"]).join(id), &format!("Broker {id}"))
 }
 
-/// Says which brokers have not answered, so that nobody takes a part for the whole.
+/// Says which brokers have not answered, so that a part is not mistaken for the whole.
 pub(super) fn unanswered(brokers: &[(i32, ClientError)]) -> Markup {
     let untold: Vec<_> = brokers
         .iter()

@@ -116,7 +116,9 @@ async fn prepare<C: Change>(request: Request) -> PageResult {
     let fields = C::fields(&request, values);
     let has_form = fields.is_some();
 
-    if let Some(fields) = fields.filter(|_| !values.has(REVIEW)) {
+    if let Some(fields) = fields
+        && !values.has(REVIEW)
+    {
         return Ok(form::<C>(&request, fields, None).into());
     }
 

@@ -354,7 +354,7 @@ fn client_id(id: &str) -> Markup {
     }
 }
 
-/// Milliseconds would only flicker at each refresh.
+/// A time in whole seconds. Milliseconds would only flicker at each refresh.
 fn seconds(time: Duration) -> Markup {
     if time.as_secs() == 0 {
         html! { "< 1 s" }

@@ -36,9 +36,15 @@ fn headline(finding: &Finding) -> Markup {
         _ => ui::capitalized(finding),
     };
     let has_list = matches!(finding.subject(), Subject::Partitions(_));
+    let parts = if has_list {
+        text.split_once(": ")
+    } else {
+        None
+    };
+
     html! {
         span title=(finding.code().name()) {
-            @match text.split_once(": ").filter(|_| has_list) {
+            @match parts {
                 Some((problem, partitions)) => { (problem) ": " (ui::muted(partitions)) },
                 None => { (text) },
             }

@@ -127,11 +127,11 @@ struct Group<'a> {
 /// What only the description of a group has.
 struct Membership {
     coordinator_id: i32,
-    /// Empty for share groups, and for classic groups without members.
+    /// The name of the assignor. It is empty for share groups, and for classic groups without members.
     assignor: String,
     epoch: Option<i32>,
     members: Vec<MemberDescription>,
-    /// Only a streams group has one.
+    /// Why the group is not ready. Only a streams group has one.
     not_ready_cause: Option<NotReadyCause>,
 }
 
@@ -211,7 +211,8 @@ impl<'a> Group<'a> {
         !matches!(self.lag.state.as_str(), "Empty" | "Dead")
     }
 
-    /// Only the coordinators that measure the age of a lag keep the history, too.
+    /// Whether the brokers keep a history of the lag. Only the coordinators that measure the age of a lag keep the
+    /// history, too.
     fn has_history(&self) -> bool {
         !self.lag.is_age_estimated
     }
@@ -316,7 +317,7 @@ impl<'a> Group<'a> {
     }
 }
 
-/// An option with its value. A value that begins with a hyphen would be taken for another option if it stood alone.
+/// An option with its value. A value that begins with a hyphen would be mistaken for another option if it stood alone.
 fn option(name: &str, value: &str) -> Vec<String> {
     if value.starts_with('-') {
         vec![format!("{name}={value}")]

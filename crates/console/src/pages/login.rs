@@ -20,7 +20,7 @@ const BEARER_TOKEN: &str = "bearer";
 /// What the login page shows.
 pub(crate) struct LoginPage<'a> {
     pub(crate) admission: &'a Admission,
-    /// Where its forms post to.
+    /// Where the page's forms post to.
     pub(crate) action: Url,
     /// The fields of the last attempt.
     pub(crate) form: &'a Parameters,

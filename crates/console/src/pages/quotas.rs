@@ -205,7 +205,9 @@ fn read_entity(values: &Parameters) -> Result<QuotaEntity, PageError> {
                 )));
             }
             (None, false) => {}
-            (name, _) => drop(entity.insert(kind, name.map(str::to_owned))),
+            (name, _) => {
+                entity.insert(kind, name.map(str::to_owned));
+            }
         }
     }
 
@@ -301,7 +303,7 @@ impl NewQuotas {
         )?)
     }
 
-    /// The arguments of `kafka-configs`. `None` for an empty name, which the tool takes for the default.
+    /// The arguments of `kafka-configs`. `None` for an empty name, which the tool mistakes for the default.
     fn arguments(&self) -> Option<Vec<String>> {
         let mut arguments = vec!["--alter".to_owned()];
         for (option, _, name) in parts(&self.entity) {
@@ -347,7 +349,11 @@ impl Change for NewQuotas {
     }
 
     fn fields(_: &Request, values: &Parameters) -> Option<Markup> {
-        let edited = read_entity(values).ok().filter(|_| values.has(EDIT));
+        let edited = if values.has(EDIT) {
+            read_entity(values).ok()
+        } else {
+            None
+        };
         let applies = |name: &str| {
             edited
                 .as_ref()
@@ -401,7 +407,7 @@ impl Change for NewQuotas {
         self.execute(admin, Execution::ValidateOnly).await
     }
 
-    /// An empty field would also remove a quota that somebody has set since the review.
+    /// What the review is about. An empty field would also remove a quota that somebody has set since the review.
     fn subject(&self) -> Option<String> {
         Some(
             self.changes

@@ -56,7 +56,7 @@ pub(crate) fn routes() -> Vec<Route> {
 struct FirstScan {
     rows: Vec<[Markup; 5]>,
     report: Report,
-    /// Whether it has read everything that the view selects.
+    /// Whether the scan has read everything that the view selects.
     is_complete: bool,
     is_internal: bool,
 }

@@ -40,7 +40,7 @@ pub(super) fn needs_attention(log: &TieredLog) -> bool {
     !log.problems.is_empty() || log.overdue_partitions > 0
 }
 
-/// Empty if all is well.
+/// The badge of a tiered log. It is empty if all is well.
 pub(super) fn badge(log: &TieredLog) -> Markup {
     html! {
         @if !log.problems.is_empty() { (ui::badge(Tone::Bad, "Tiering fails")) }

@@ -106,7 +106,7 @@ fn topic_pattern(name: &str) -> String {
 struct Health {
     offline: usize,
     under_replicated: usize,
-    /// Those whose leaders and in-sync replicas cannot be believed.
+    /// The partitions whose leaders and in-sync replicas cannot be believed.
     unknown: usize,
 }
 
@@ -131,7 +131,7 @@ impl Health {
         self == Self::default()
     }
 
-    /// Empty if all is well.
+    /// The badges for these numbers. There are none if all is well.
     fn badges(self) -> Markup {
         html! {
             @if self.offline > 0 { (ui::badge(Tone::Bad, html! { (ui::number(self.offline)) " offline" })) " " }

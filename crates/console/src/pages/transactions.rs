@@ -19,7 +19,7 @@ use crate::ui::{self, Column, Emphasis, Listing, Page, Section, Table, Tone};
 const STATE_TOPIC: &str = "__transaction_state";
 /// The list has the oldest open transactions, up to this number.
 const LISTED_MAX: usize = 1000;
-/// A cell names so many groups or topics, and counts the rest.
+/// The number of groups or topics that a cell names. It counts the rest.
 const NAMED_MAX: usize = 3;
 
 type HeldPartitions = Result<BTreeMap<String, Vec<HeldPartition>>, ClientError>;
@@ -429,7 +429,7 @@ impl Change for Abort {
         })
     }
 
-    /// The producer may have ended this transaction and begun another.
+    /// Identifies the transaction. The producer may have ended this transaction and begun another.
     fn subject(&self) -> Option<String> {
         let it = &self.0.description;
         Some(format!(

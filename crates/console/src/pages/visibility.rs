@@ -7,7 +7,7 @@ use maud::{Markup, html};
 use crate::http::Request;
 use crate::ui;
 
-/// Whether the cluster has an authorizer, once a broker has told.
+/// Whether the cluster has an authorizer, once a broker has said so.
 #[derive(Default)]
 struct HasAuthorizer(OnceLock<bool>);
 

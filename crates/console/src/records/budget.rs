@@ -12,11 +12,12 @@ use tokio::time::Instant;
 
 /// The numbers of pages, of searches and exports, and of live views.
 const JOBS_MAX: [usize; 3] = [6, 4, 16];
-/// With limited memory, there is one job of each kind for so much of the budget for reading.
+/// With limited memory, there is one job of each kind for this much of the budget for reading.
 const BYTES_PER_JOB: usize = 16 << 20;
-/// A job holds about so many times the size of its fetches: a response, its copy, earlier batches and selected entries.
+/// A job holds about this many times the size of its fetches: a response, its copy, earlier batches and selected
+/// entries.
 const FETCHES_PER_JOB: usize = 5;
-/// A record of the default `message.max.bytes` fits.
+/// The lowest limit on the size of a record. A record of the default `message.max.bytes` fits.
 const RECORD_BYTES_MIN: usize = 1_100_000;
 const UNPACKED_BYTES_MAX: usize = 64_000_000;
 /// How long fetches take turns after one of them has returned a large batch.
@@ -29,7 +30,7 @@ pub(crate) struct ReadingBudget {
     pub(super) jobs: [Arc<Semaphore>; 3],
     /// The limit on the records of one batch after decompression, in bytes.
     pub(super) unpacked_bytes_max: usize,
-    /// `None` unless the console is within a node whose memory is limited.
+    /// The further limits. `None` unless the console is within a node whose memory is limited.
     pub(super) limited: Option<LimitedReading>,
 }
 
@@ -62,7 +63,7 @@ impl Default for ReadingBudget {
 }
 
 impl ReadingBudget {
-    /// The jobs share the budget for reading. One large batch has a budget of its own.
+    /// The limits within a node. The jobs share the budget for reading. One large batch has a budget of its own.
     pub(crate) fn within(budget: MemoryBudget) -> Self {
         Self::of_bytes(budget.console_reading_bytes, budget.console_batch_bytes)
     }

@@ -219,7 +219,9 @@ pub(crate) fn console_producer_input(record: &ProducerRecord) -> Option<(String,
         };
 
         let chosen = choices.into_iter().find(is_free)?;
-        properties.extend((chosen != choices[0]).then(|| format!("{property}={chosen}")));
+        if chosen != choices[0] {
+            properties.push(format!("{property}={chosen}"));
+        }
         Some(chosen)
     };
 
@@ -250,9 +252,15 @@ pub(crate) fn console_producer_input(record: &ProducerRecord) -> Option<(String,
 
     line.push_str(&value);
     let has_null = value == NULL || values.iter().any(|value| value == NULL);
-    properties.extend(has_null.then(|| format!("null.marker={NULL}")));
-    properties.extend((!names.is_empty()).then(|| "parse.headers=true".to_owned()));
-    properties.extend(record.key.is_some().then(|| "parse.key=true".to_owned()));
+    if has_null {
+        properties.push(format!("null.marker={NULL}"));
+    }
+    if !names.is_empty() {
+        properties.push("parse.headers=true".to_owned());
+    }
+    if record.key.is_some() {
+        properties.push("parse.key=true".to_owned());
+    }
 
     Some((line, properties))
 }

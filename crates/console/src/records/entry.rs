@@ -11,9 +11,9 @@ use dohle_record_formats::{Part, Payload};
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
     pub(crate) partition: i32,
-    /// One offset, unless the content is unreadable.
+    /// The offsets of the entry. That is a single one, unless the content is unreadable.
     pub(crate) offsets: Range<i64>,
-    /// Milliseconds since 1970; negative if there is no time.
+    /// The timestamp in milliseconds since 1970; negative if there is no time.
     pub(crate) timestamp_ms: i64,
     pub(crate) content: Content,
 }
@@ -38,7 +38,7 @@ pub(crate) enum Content {
 pub(crate) struct StoredRecord {
     pub(crate) record: Record,
     pub(crate) batch: BatchHeader,
-    /// `None` outside transactions.
+    /// The outcome of the record's transaction. `None` outside transactions.
     pub(crate) outcome: Option<TransactionOutcome>,
 }
 
@@ -86,7 +86,7 @@ impl Entry {
         }
     }
 
-    /// An estimate of its memory.
+    /// An estimate of the entry's memory.
     pub(super) fn size_bytes(&self) -> usize {
         match &self.content {
             Content::Record(stored) => size_of::<Self>() + memory_of(&stored.record),

@@ -26,7 +26,7 @@ pub(crate) const EXPORT_LIMITS: Limits = Limits {
     time: Duration::from_secs(600),
 };
 const CHUNK_BYTES: usize = 64 << 10;
-/// A longer decoded text is left out. The bytes are there in any case.
+/// The longest decoded text in an export. A longer decoded text is left out. The bytes are there in any case.
 const DECODED_BYTES_MAX: usize = 4_000_000;
 
 /// Bytes in JSON.
@@ -47,7 +47,7 @@ impl JsonBytes {
         }
     }
 
-    /// Returns `None` if the Base64 is invalid.
+    /// Decodes the bytes. Returns `None` if the Base64 is invalid.
     pub(super) fn into_bytes(self) -> Option<Bytes> {
         match self {
             Self::Text(text) => Some(text.into()),

@@ -7,7 +7,7 @@ use dohle_record_formats::json::{self, Token};
 use regex::{Regex, RegexBuilder};
 
 const FILTER_BYTES_MAX: usize = 1000;
-/// The time for each byte of a record grows with the size of the compiled expression.
+/// The largest compiled expression. The time for each byte of a record grows with the size of the compiled expression.
 const REGEX_BYTES_MAX: usize = 512 << 10;
 /// The operators with the orderings that they accept. One that begins like another comes before it.
 const OPERATORS: [(&str, &[Ordering]); 7] = [
@@ -38,7 +38,7 @@ pub(crate) enum FilterScope {
     All,
     Key,
     Value,
-    /// Their names and their values.
+    /// The names and the values of the headers.
     Headers,
 }
 
@@ -51,7 +51,7 @@ pub(crate) struct Filter {
 
 #[derive(Clone, Debug)]
 enum Condition {
-    /// In lower case.
+    /// The text to find, in lower case.
     Contains(String),
     Regex(Regex),
     Field(Comparison),
@@ -127,8 +127,8 @@ impl Filter {
     }
 }
 
-/// The lower case of a sigma depends on its place in a word, which differs between a search and the text that contains
-/// it.
+/// Puts a text in lower case. The lower case of a sigma depends on its place in a word, which differs between a search
+/// and the text that contains it.
 fn lower_case(text: &str) -> String {
     let text = text.to_lowercase();
     if text.contains('ς') {

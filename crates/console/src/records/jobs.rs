@@ -17,13 +17,14 @@ use crate::http::{PageError, Request};
 
 /// How long a job waits for another one to end.
 const QUEUE_TIME_MAX: Duration = Duration::from_secs(5);
-/// A browser that reads nothing for so long loses its job.
+/// A browser that reads nothing for this long loses its job.
 const SEND_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// No viewer can take all permits of the console, unless its memory is limited.
+/// The permits of one viewer for each kind of job. No viewer can take all permits of the console, unless its memory is
+/// limited.
 const VIEWER_PERMITS: [usize; 3] = [4, 3, 8];
 
-/// Each kind has its own limits, so that long jobs do not hold up pages.
+/// A kind of job. Each kind has its own limits, so that long jobs do not hold up pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum JobKind {
     Page = 0,
@@ -34,7 +35,7 @@ pub(crate) enum JobKind {
 
 struct ViewerState {
     permits: [Arc<Semaphore>; 3],
-    /// Only jobs use it, so that its connections belong to their thread.
+    /// A client that only jobs use, so that its connections belong to their thread.
     cluster: OnceLock<Cluster>,
 }
 
@@ -156,7 +157,7 @@ impl Job {
     /// Runs a task to its end, or until this future is dropped.
     ///
     /// # Errors
-    /// Those of the task.
+    /// If the task fails.
     pub(crate) async fn run<T: Send + 'static, F>(
         self,
         work: impl FnOnce(Cluster) -> F,

@@ -14,9 +14,9 @@ use super::entry::{Content, Entry};
 use super::selection::Direction;
 use super::selector::Selected;
 
-/// A larger batch is returned only as the first one of a response.
+/// The most bytes that a fetch asks of one partition. A larger batch is returned only as the first one of a response.
 const FETCH_BYTES_MAX: usize = 4 << 20;
-/// After so many responses without records, the offsets are reported as unreadable.
+/// After this many responses without records, the offsets are reported as unreadable.
 const EMPTY_RESPONSES_MAX: u8 = 3;
 
 /// The sizes with which a lane starts, and to which it grows.
@@ -36,7 +36,7 @@ pub(super) struct Lane {
     direction: Direction,
     /// The offsets that were neither returned nor passed over.
     remaining: Range<i64>,
-    /// The part of them that is not in memory.
+    /// The part of `remaining` that is not in memory.
     unfetched: Range<i64>,
     /// The outcomes of transactions are known before this offset.
     last_stable_offset: i64,
@@ -257,7 +257,7 @@ impl Lane {
         Some(entry)
     }
 
-    /// Frees its memory. It remembers the time of its next entry, and fetches that again when its turn has come.
+    /// Frees the lane's memory. It remembers the time of its next entry, and fetches that again when its turn has come.
     pub(super) fn release(&mut self) {
         self.entries = VecDeque::new();
         self.batches = VecDeque::new();

@@ -13,11 +13,11 @@ use super::entry::Entry;
 use super::lane::{Lane, Sizes};
 use super::selection::Direction;
 
-/// Above this, the partitions whose turn is furthest away are released.
+/// When more bytes than this are held, the partitions whose turn is furthest away are released.
 const HELD_BYTES_MAX: usize = 48 << 20;
 /// The limit on the responses that are awaited at the same time.
 const ROUND_BYTES_MAX: usize = 16 << 20;
-/// A batch of the default `batch.size` fits.
+/// The fewest bytes that a fetch asks of a partition. A batch of the default `batch.size` fits.
 const FETCH_BYTES_MIN: usize = 17 << 10;
 
 /// The offsets to read in a partition.
@@ -42,11 +42,11 @@ pub(super) enum Step {
 enum Rank {
     /// The rest of a batch that is returned as a whole.
     Begun,
-    /// The time of its next entry has yet to be found.
+    /// The time of the partition's next entry has yet to be found.
     Unknown,
-    /// That time, negated for the newest first.
+    /// The time of the next entry, negated for the newest first.
     Time(i64),
-    /// Finding that time has become too costly.
+    /// Finding the time of the next entry has become too costly.
     Postponed,
 }
 
@@ -118,7 +118,7 @@ impl Merge {
         merge
     }
 
-    /// Returns `None` once all partitions were read or have failed.
+    /// The next step. Returns `None` once all partitions were read or have failed.
     pub(super) fn step(&mut self) -> Option<Step> {
         self.free_memory();
 
@@ -342,10 +342,10 @@ mod tests {
             let mut responses = Vec::new();
             for position in positions {
                 let is_committed = position.isolation_level == IsolationLevel::ReadCommitted;
-                let end_offset = self
-                    .last_stable_offset
-                    .filter(|_| is_committed)
-                    .unwrap_or(i64::MAX);
+                let end_offset = match self.last_stable_offset {
+                    Some(offset) if is_committed => offset,
+                    _ => i64::MAX,
+                };
 
                 let mut batches = Vec::new();
                 let mut size_bytes = 0;

@@ -23,9 +23,10 @@ use super::selector::{Selector, Wanted};
 pub(super) const PATIENCE: Duration = Duration::from_secs(5);
 /// How long a partition is tried again after transient errors, which is enough for an election.
 const RETRY_TIME: Duration = Duration::from_secs(2);
-/// The same once a quota has held back a response. A request that waits for the end of a throttle may time out.
+/// Like [`RETRY_TIME`], once a quota has held back a response. A request that waits for the end of a throttle may time
+/// out.
 const THROTTLED_RETRY_TIME: Duration = Duration::from_secs(60);
-/// So much waiting for schemas does not count against the time of a scan without a search. Otherwise, a registry that
+/// This much waiting for schemas does not count against the time of a scan without a search. Otherwise, a registry that
 /// does not answer would end each page after its first record.
 const REGISTRY_TIME_MAX: Duration = Duration::from_secs(10);
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -56,7 +57,7 @@ pub(crate) struct Limits {
 pub(crate) enum Ending {
     /// No offsets are left, except in the partitions that have failed.
     Exhausted,
-    /// It has returned as many entries as were wanted.
+    /// The scan has returned as many entries as were wanted.
     Full,
     TimeLimit,
     SizeLimit,
@@ -312,8 +313,9 @@ impl Scan {
 
         // A scan that has passed no offset would stop at the same place again.
         let has_progressed = self.merge.remaining_count() < self.first_remaining_count;
-        self.exceeded(self.limits)
-            .filter(|_| has_progressed || self.elapsed() > self.limits.time + PATIENCE)
+        let ending = self.exceeded(self.limits)?;
+        let may_end = has_progressed || self.elapsed() > self.limits.time + PATIENCE;
+        may_end.then_some(ending)
     }
 
     /// The time that counts against the limits.
@@ -405,7 +407,7 @@ impl Scan {
         })
     }
 
-    /// Goes on behind the records that retention has deleted meanwhile.
+    /// Goes on after the records that retention has deleted meanwhile.
     async fn skip_deleted(
         &mut self,
         out_of_range: Vec<(i32, ClientError)>,

@@ -46,7 +46,7 @@ impl Direction {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Anchor {
     Offset(i64),
-    /// Milliseconds since 1970.
+    /// A time in milliseconds since 1970.
     Time(i64),
 }
 
@@ -66,15 +66,15 @@ pub(crate) enum Visibility {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Selection {
     pub(crate) topic: String,
-    /// `None` for all partitions.
+    /// The partition to read, or `None` for all partitions.
     pub(crate) partition: Option<i32>,
     pub(crate) direction: Direction,
     pub(crate) anchor: Option<Anchor>,
     pub(crate) visibility: Visibility,
     pub(crate) filter: Option<Filter>,
-    /// `None` detects the format of each key.
+    /// The format of the keys. `None` detects the format of each key.
     pub(crate) key_format: Option<Format>,
-    /// `None` detects the format of each value.
+    /// The format of the values. `None` detects the format of each value.
     pub(crate) value_format: Option<Format>,
 }
 
@@ -85,10 +85,10 @@ const MILLISECONDS_DIGITS: usize = 13;
 pub(crate) fn parse_time(text: &str) -> Option<i64> {
     if text.bytes().all(|byte| byte.is_ascii_digit()) {
         // Other lengths may as well be seconds, or a date without its hyphens.
-        return text
-            .parse()
-            .ok()
-            .filter(|_| text.len() == MILLISECONDS_DIGITS);
+        if text.len() != MILLISECONDS_DIGITS {
+            return None;
+        }
+        return text.parse().ok();
     }
 
     // The order of 01-02-03 differs between countries.

@@ -21,9 +21,9 @@ use crate::registry::{Decoder, Fetched, RegistryClient};
 
 /// The limit on the decoded text of a key, a value or a header that is searched.
 const SEARCHED_TEXT_BYTES_MAX: usize = 16_000_000;
-/// Other jobs get their turn after so much work.
+/// Other jobs get their turn after this many bytes of work.
 const TURN_BYTES: usize = 64 << 10;
-/// Further notes would bury the records.
+/// The most notes that are kept. Further notes would bury the records.
 const NOTES_MAX: usize = 8;
 const WAITED_REMARK: &str = "The reading has waited for others, because this node unpacks one large batch at a time (memory.limit.bytes).";
 
@@ -32,7 +32,7 @@ const WAITED_REMARK: &str = "The reading has waited for others, because this nod
 pub(crate) struct Findings {
     /// The partitions that cannot be read, each with the reason.
     pub(super) failures: BTreeMap<i32, String>,
-    /// Whole sentences.
+    /// The notes, as whole sentences.
     pub(crate) notes: BTreeSet<String>,
     /// Whether a quota has held back a response. That delays records, but loses none.
     pub(crate) is_throttled: bool,
@@ -116,16 +116,16 @@ pub(super) struct Wanted {
     pub(super) partition: i32,
     pub(super) offsets: Range<i64>,
     pub(super) direction: Direction,
-    /// The rest of the batch is left after so many entries,
+    /// The number of entries after which the rest of the batch is left.
     pub(super) count_max: usize,
-    /// or after the first record that is examined later than this.
+    /// The rest of the batch is also left after the first record that is examined later than this.
     pub(super) deadline: Instant,
 }
 
 /// What was taken out of a batch.
 #[derive(Debug, Default)]
 pub(super) struct Selected {
-    /// In the direction of reading.
+    /// The entries, in the direction of reading.
     pub(super) entries: Vec<Entry>,
     /// The bound between the examined offsets and the others, if the batch was not examined to its end.
     pub(super) stopped_at: Option<i64>,
@@ -188,7 +188,7 @@ impl Selector {
         )
     }
 
-    /// How long it has waited for schemas.
+    /// How long the selector has waited for schemas.
     pub(super) fn registry_time(&self) -> Duration {
         self.decoder.waiting_time()
     }
@@ -375,20 +375,16 @@ fn part_matches(
     findings: &mut Findings,
 ) -> bool {
     let is_binary = decoded.format == Format::Hex || decoded.problem.is_some();
-    let bytes = payload
-        .bytes()
-        .filter(|_| is_binary)
-        .map(|bytes| &bytes[..bytes.len().min(SEARCHED_TEXT_BYTES_MAX)]);
+    let bytes = if is_binary { payload.bytes() } else { None };
+    let bytes = bytes.map(|bytes| &bytes[..bytes.len().min(SEARCHED_TEXT_BYTES_MAX)]);
     if filter.matches(&decoded.text, decoded.is_json)
         || bytes.is_some_and(|bytes| filter.matches(&String::from_utf8_lossy(bytes), false))
     {
         return true;
     }
 
-    if let Some(problem) = decoded
-        .problem
-        .as_ref()
-        .filter(|_| findings.notes.len() < NOTES_MAX)
+    if let Some(problem) = &decoded.problem
+        && findings.notes.len() < NOTES_MAX
     {
         findings.note(format!(
             "Some records were searched without being decoded. {problem}"
@@ -422,7 +418,7 @@ fn too_large(record: &Record, budget: &ReadingBudget) -> Option<String> {
 /// The records of a batch, or why there are none and how much that has cost.
 type Unpacked = Result<Vec<Record>, (String, usize)>;
 
-/// With limited memory, a large batch waits for a permit, which must outlast its records.
+/// Decompresses a batch. With limited memory, a large batch waits for a permit, which must outlast its records.
 async fn unpack<'a>(
     batch: &FetchedBatch,
     budget: &'a ReadingBudget,

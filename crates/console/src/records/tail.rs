@@ -19,12 +19,12 @@ use super::selector::{Selector, Wanted};
 /// A leader without new records delays those of the others by this time.
 const FETCH_WAIT: Duration = Duration::from_millis(500);
 const ROUND_TIME_MIN: Duration = Duration::from_millis(250);
-/// A round leaves the remaining records for the next one after this time, or after so many decompressed bytes.
+/// A round leaves the remaining records for the next one after this time, or after this many decompressed bytes.
 const ROUND_TIME_MAX: Duration = Duration::from_secs(1);
 const ROUND_BYTES_MAX: usize = 8_000_000;
 const BYTES_PER_MILLISECOND_MAX: u64 = 8000;
 const PARTITION_BYTES_MAX: usize = 1 << 20;
-/// Nobody reads more entries of one round.
+/// The most entries of one round. A viewer cannot read more.
 const ROUND_ENTRIES_MAX: usize = 50;
 /// How often the tail looks for new partitions, and for those that were offline.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(5);
@@ -226,7 +226,7 @@ impl Tail {
                         .iter()
                         .map(|batch| batch.bytes.len())
                         .sum::<usize>();
-                    self.take(partition, &fetched, &mut round).await;
+                    self.take_batches(partition, &fetched, &mut round).await;
                 }
                 Some(Err(error)) if error.is_authorization_failure() => return Err(error),
                 Some(Err(error)) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {
@@ -241,10 +241,10 @@ impl Tail {
         drop(turn);
         self.reset(&out_of_range).await;
 
-        let pause = Duration::from_millis(
+        let delay = Duration::from_millis(
             fetched_bytes.max(round.size_bytes) as u64 / BYTES_PER_MILLISECOND_MAX,
         );
-        self.next_round = self.next_round.max(Instant::now() + pause);
+        self.next_round = self.next_round.max(Instant::now() + delay);
         round.entries.sort_by_key(|(time, _)| *time);
         self.omitted_count += round.entries.len().saturating_sub(ROUND_ENTRIES_MAX) as u64;
 
@@ -258,7 +258,12 @@ impl Tail {
     }
 
     /// Takes as many batches of a partition as the round has room for.
-    async fn take(&mut self, partition: i32, fetched: &FetchedPartition, round: &mut Round) {
+    async fn take_batches(
+        &mut self,
+        partition: i32,
+        fetched: &FetchedPartition,
+        round: &mut Round,
+    ) {
         let Some(mut offset) = self.cursor.0.get(&partition).copied() else {
             return;
         };
@@ -339,7 +344,7 @@ impl Tail {
 
 /// The entries of one fetch from all leaders.
 struct Round {
-    /// Each with the latest time in its partition so far, so that sorting keeps the order of the offsets.
+    /// The entries, each with the latest time in its partition so far, so that sorting keeps the order of the offsets.
     entries: Vec<(i64, Entry)>,
     size_bytes: usize,
     deadline: Instant,

@@ -10,9 +10,9 @@ use tokio::time::Instant;
 use super::SCHEMA_BYTES_MAX;
 use super::schemas::RegisteredSchema;
 
-/// A registry that has been set up anew may use its ids again, so no response is kept for ever.
+/// A registry that has been set up again may use its ids again, so no response is kept for ever.
 pub(super) const AGE_MAX: Duration = Duration::from_secs(3600);
-/// The largest schema fits with all its references.
+/// The size of the cache. The largest schema fits with all its references.
 const BYTES_MAX: usize = 2 * SCHEMA_BYTES_MAX;
 
 /// The viewer with whose credentials a response was fetched. Each new one differs from all others.
@@ -33,7 +33,7 @@ pub(super) type Key = (Option<Owner>, Arc<str>);
 #[derive(Default)]
 pub(super) struct Cache {
     by_key: HashMap<Key, Arc<RegisteredSchema>>,
-    /// When each has arrived, with its key and its size.
+    /// When each response has arrived, with its key and its size.
     arrivals: VecDeque<(Instant, Key, usize)>,
     size_bytes: usize,
 }
@@ -44,7 +44,7 @@ impl Cache {
         self.by_key.get(key).cloned()
     }
 
-    /// `response_bytes` is the size of the body that the schema was read from.
+    /// Keeps a response. `response_bytes` is the size of the body that the schema was read from.
     pub(super) fn insert(
         &mut self,
         key: Key,

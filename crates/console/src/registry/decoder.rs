@@ -8,15 +8,15 @@ use tokio::time::Instant;
 
 use super::{Fetched, LookupError, RegistryClient};
 
-/// After this time, failures are forgotten and the limits on lookups begin anew, so that a tail recovers from an
+/// After this time, failures are forgotten and the limits on lookups begin again, so that a tail recovers from an
 /// outage.
 pub(super) const PERIOD: Duration = Duration::from_secs(30);
-/// The lookups in a period, and the schemas that are kept.
+/// The limit on the lookups in a period, and on the schemas that are kept.
 const LOOKUPS_MAX: usize = 1000;
-/// The failed lookups in a period. Any bytes that begin with a zero look like an id. Keys and values have a limit each,
-/// so that numbers in keys do not keep values from being decoded.
+/// The limit on the failed lookups in a period. Any bytes that begin with a zero look like an id. Keys and values have
+/// a limit each, so that numbers in keys do not keep values from being decoded.
 pub(super) const FAILURES_MAX: usize = 20;
-/// The texts of the schemas that are kept.
+/// The limit on the size of the texts of the schemas that are kept.
 const CACHE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// An id, and whether a key has it. Keys and values have subjects of their own, which may be in different contexts.
@@ -90,7 +90,7 @@ impl Decoder {
         }
     }
 
-    /// How long it has waited for the registry in all.
+    /// How long the decoder has waited for the registry in all.
     pub(crate) fn waiting_time(&self) -> Duration {
         self.waiting_time
     }
@@ -103,10 +103,12 @@ impl Decoder {
         format: Option<Format>,
         text_bytes_max: usize,
     ) -> Option<Decoded> {
-        let Some(id) = payload
-            .schema_id(format)
-            .filter(|_| self.registry.is_some())
-        else {
+        let id = if self.registry.is_some() {
+            payload.schema_id(format)
+        } else {
+            None
+        };
+        let Some(id) = id else {
             return decode(payload, format, SchemaLookup::NoRegistry, text_bytes_max);
         };
 
@@ -146,13 +148,12 @@ impl Decoder {
             self.period = Period::begin();
         }
 
-        let Some(registry) = self
-            .registry
-            .as_ref()
-            .filter(|_| self.period.allows_lookup(id, part))
-        else {
+        let Some(registry) = &self.registry else {
             return;
         };
+        if !self.period.allows_lookup(id, part) {
+            return;
+        }
 
         self.period.lookup_count += 1;
 

@@ -17,16 +17,16 @@ use super::{
     from_json, segment,
 };
 
-/// For a schema with all its references.
+/// The time limit for a schema with all its references.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct RegisteredSchema {
     pub(super) schema: String,
-    /// Starts with its context, such as `:.team:`, unless that is the default one.
+    /// The subject. It starts with its context, such as `:.team:`, unless that is the default one.
     subject: Option<String>,
-    /// Missing for Avro.
+    /// The type of the schema, which is missing for Avro.
     schema_type: Option<String>,
     references: Option<Vec<Reference>>,
 }
@@ -34,7 +34,7 @@ pub(super) struct RegisteredSchema {
 /// A version of a subject that a schema uses.
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq, Hash)]
 pub(crate) struct Reference {
-    /// What the schema calls it.
+    /// What the schema calls the reference.
     #[serde(default)]
     pub(crate) name: String,
     pub(crate) subject: String,
@@ -55,7 +55,8 @@ impl RegisteredSchema {
         }
     }
 
-    /// Its references. One that names no context is in that of the schema. `asked` is the subject of the request.
+    /// The schema's references. One that names no context is in that of the schema. `asked` is the subject of the
+    /// request.
     pub(super) fn references(&self, asked: &str) -> Result<Vec<Reference>, LookupError> {
         let written = self.references.as_deref().unwrap_or_default();
         if written.len() > REFERENCES_MAX {
@@ -80,7 +81,7 @@ impl RegisteredSchema {
     }
 }
 
-/// Direct and indirect references, each behind those that it uses.
+/// Direct and indirect references, each after those that it uses.
 type Referenced = Vec<(Reference, Arc<RegisteredSchema>)>;
 
 /// A schema, with the texts that it was made from.
@@ -251,8 +252,9 @@ impl RegistryClient {
         self.cached(&path, root).await?.ok_or_else(unknown)
     }
 
-    /// `None` if the registry has nothing at the path. Schemas do not share their references, because the numbers of a
-    /// subject's versions begin anew after a permanent deletion. `root` is the schema that needs the response.
+    /// Gets a response through the cache. `None` if the registry has nothing at the path. Schemas do not share their
+    /// references, because the numbers of a subject's versions begin again after a permanent deletion. `root` is the
+    /// schema that needs the response.
     async fn cached(
         &self,
         path: &str,

@@ -17,7 +17,7 @@ use percent_encoding::percent_decode_str;
 use super::Server;
 
 const PREFIX: &str = "schema.registry.";
-/// A page waits for the connection, so the time is short.
+/// The time limit for connecting. A page waits for the connection, so the time is short.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const TLS_SETTINGS: [&str; 11] = [
     "ssl.cipher.suites",
@@ -145,14 +145,15 @@ fn split_url(text: &str) -> Option<(Uri, Option<Vec<u8>>)> {
         .rsplit_once('@')
         .map_or((None, authority), |(user, rest)| (Some(user), rest));
 
-    // The parser takes a URL with an invalid port for one without a port.
+    // The parser mistakes a URL with an invalid port for one without a port.
     let has_valid_address = url
         .host()
         .is_some_and(|host| !host.is_empty() && (host == address || url.port().is_some()));
-    let url = format!("{scheme}://{address}{}", url.path())
-        .parse()
-        .ok()
-        .filter(|_| has_valid_address)?;
+    if !has_valid_address {
+        return None;
+    }
+
+    let url = format!("{scheme}://{address}{}", url.path()).parse().ok()?;
 
     Some((
         url,

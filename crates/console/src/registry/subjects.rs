@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use super::schemas::RegisteredSchema;
 use super::{LIMITS, LookupError, Reference, RegistryClient, from_json, segment};
 
-/// The names of all subjects. That is enough for 100,000 names of 160 characters.
+/// The limit on the size of the names of all subjects. That is enough for 100,000 names of 160 characters.
 const SUBJECTS_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// A registry may cut its list at a limit without saying so. Such limits are multiples of this.
 const ROUND_COUNT: usize = 100;
@@ -147,7 +147,7 @@ impl RegistryClient {
         Ok(numbers)
     }
 
-    /// `None` if there is no such subject or version, or if it is deleted.
+    /// Reads a version of a subject. `None` if there is no such subject or version, or if it is deleted.
     ///
     /// # Errors
     /// If the registry does not answer, or refuses.

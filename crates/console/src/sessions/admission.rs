@@ -12,8 +12,8 @@ use super::secret::Secret;
 use super::viewer::{CLIENT_ID, Viewer};
 use crate::http::PageError;
 
-/// The limits of a viewer's client in milliseconds, unless the operator's properties have others. Nobody waits a minute
-/// for a page.
+/// The limits of a viewer's client in milliseconds, unless the operator's properties have others. No viewer waits a
+/// minute for a page.
 const TIMEOUTS: [(&str, &str); 3] = [
     ("default.api.timeout.ms", "10000"),
     ("request.timeout.ms", "10000"),
@@ -23,9 +23,9 @@ const TIMEOUTS: [(&str, &str); 3] = [
 /// As whom the console connects to the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Identity {
-    /// As nobody: the properties contain no credentials, and the listener asks for none.
+    /// Anonymously: the properties contain no credentials, and the listener asks for none.
     Anonymous,
-    /// With the properties of whoever has started the console. Visitors need the start token.
+    /// With the properties of the operator who has started the console. Visitors need the start token.
     Operator,
     /// Each viewer logs in with one of these mechanisms. The list is not empty.
     Viewer(Vec<SaslMechanism>),
@@ -40,8 +40,8 @@ pub struct ClusterAccess {
 }
 
 impl ClusterAccess {
-    /// `properties` are those of a client, with their references resolved. `command_config` is the file that the
-    /// commands on the pages name, if the cluster needs one.
+    /// Creates the access. `properties` are those of a client, with their references resolved. `command_config` is the
+    /// file that the commands on the pages name, if the cluster needs one.
     #[must_use]
     pub fn new(
         mut properties: Properties,
@@ -88,7 +88,8 @@ impl ClusterAccess {
         Ok(viewer.with_authorization(authorization))
     }
 
-    /// The credentials never become the text of a property, where they could name a file or end a JAAS option.
+    /// The client's properties with a visitor's credentials. The credentials never become the text of a property, where
+    /// they could name a file or end a JAAS option.
     fn properties_with(&self, credentials: Credentials) -> Result<Properties, PageError> {
         let mut properties = self.properties.clone();
 
@@ -141,12 +142,12 @@ impl std::fmt::Debug for ClusterAccess {
 /// What a visitor has entered to log in to the cluster.
 pub(crate) enum Credentials {
     Password(Account),
-    /// For OAUTHBEARER.
+    /// A token for OAUTHBEARER.
     Token(String),
 }
 
 impl Credentials {
-    /// As the value of the header `Authorization`.
+    /// The credentials as the value of the header `Authorization`.
     fn authorization(&self) -> String {
         match self {
             Self::Password(it) => format!(
@@ -157,7 +158,7 @@ impl Credentials {
         }
     }
 
-    /// The name to show. That in a token is its claim `sub`, which only the broker verifies.
+    /// The name to show. The name in a token is its claim `sub`, which only the broker verifies.
     pub(crate) fn user(&self) -> String {
         let subject = |token: &str| {
             let claims = URL_SAFE_NO_PAD
@@ -191,7 +192,7 @@ pub(crate) enum Admission {
 }
 
 impl Admission {
-    /// `is_exposed` says whether other machines can reach the console.
+    /// Decides what visitors need. `is_exposed` says whether other machines can reach the console.
     ///
     /// # Errors
     /// If the client's properties cannot be used.

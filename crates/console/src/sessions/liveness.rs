@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 const PATIENCE: Duration = Duration::from_secs(1);
 /// For how long pages rely on the last answers of the nodes.
 const AGE_MAX: Duration = Duration::from_secs(1);
-/// A page waits so many steps for the first broker. A pause of the console's own thread costs only one of them.
+/// A page waits this many steps for the first broker. A pause of the console's own thread costs only one of them.
 const SILENT_STEPS: u32 = 16;
 const SILENT_STEP: Duration = Duration::from_millis(100);
 
@@ -24,14 +24,15 @@ type LivenessResult = Result<Arc<Liveness>, ClientError>;
 #[derive(Default)]
 pub(super) struct LivenessCache {
     latest: Mutex<Option<(Instant, LivenessResult)>>,
-    /// The last round has got neither an answer nor an error in time.
+    /// Whether the last round has got neither an answer nor an error in time.
     is_unanswered: AtomicBool,
-    /// The last answer was late. Pages then wait, or they would never reach a distant cluster.
+    /// Whether the last answer was late. Pages then wait, or they would never reach a distant cluster.
     is_slow: Arc<AtomicBool>,
 }
 
 impl LivenessCache {
-    /// Requests that arrive together share one round of questions. A failure holds only for those that waited for it.
+    /// Returns the answers of the nodes. Requests that arrive together share one round of questions. A failure holds
+    /// only for those that waited for it.
     pub(super) async fn get(&self, admin: &Admin) -> LivenessResult {
         let asked = Instant::now();
         let mut latest = self.latest.lock().await;

@@ -15,9 +15,10 @@ use crate::http::PageError;
 pub(crate) const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
 /// A session ends after this time without a request.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(3600);
-/// Further logins are refused, because each session has connections to the brokers.
+/// The most sessions. Further logins are refused, because each session has connections to the brokers.
 const SESSIONS_MAX: usize = 256;
-/// A further login of a user ends the session that they have not used for the longest time.
+/// The most sessions of one user. A further login of a user ends the session that they have not used for the longest
+/// time.
 const OF_USER_MAX: usize = 32;
 
 /// The viewers by the values of their cookies. Clones share them.

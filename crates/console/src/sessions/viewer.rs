@@ -21,10 +21,10 @@ use crate::http::Notice;
 
 /// The `client.id` of all connections, unless the operator's properties have one.
 pub(super) const CLIENT_ID: &str = "dohle-console";
-/// Older notices are forgotten.
+/// The number of notices that are kept. Older notices are forgotten.
 const NOTICES_MAX: usize = 16;
 
-/// Somebody who has logged in, or everybody if the console has no login. Viewers share no connection and no state.
+/// A person who has logged in, or all visitors if the console has no login. Viewers share no connection and no state.
 pub(crate) struct Viewer {
     user: Option<String>,
     authorization: Option<String>,

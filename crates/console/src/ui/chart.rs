@@ -77,7 +77,7 @@ pub(crate) struct Series {
 #[derive(Clone, Debug)]
 pub(crate) struct Chart<'a> {
     pub(crate) title: &'a str,
-    /// Stands next to the title, such as "since 12:05 UTC". May be empty.
+    /// A remark next to the title, such as "since 12:05 UTC". May be empty.
     pub(crate) remark: &'a str,
     pub(crate) unit: Unit,
     pub(crate) series: Vec<Series>,

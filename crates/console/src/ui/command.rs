@@ -29,8 +29,8 @@ pub(crate) fn shell_words(words: impl IntoIterator<Item: AsRef<str>>) -> String 
     quoted.join(" ")
 }
 
-/// Control characters are written as escapes: a terminal into which they are pasted would act on them even within
-/// quotes.
+/// Quotes a word for a shell. Control characters are written as escapes: a terminal into which they are pasted would
+/// act on them even within quotes.
 fn quoted(word: &str) -> Cow<'_, str> {
     let is_plain =
         |character: char| character.is_ascii_alphanumeric() || "-_.,:/=@+".contains(character);

@@ -6,11 +6,11 @@ use maud::{Markup, html};
 
 use super::{Tone, count, notice};
 
-/// The cells of the table that finds the common lines. Filling it takes some milliseconds, and 8 MB.
+/// The most cells of the table that finds the common lines. Filling it takes some milliseconds, and 8 MB.
 const CELLS_MAX: usize = 4_000_000;
-/// The unchanged lines before and behind a change.
+/// The number of unchanged lines before and after a change.
 const CONTEXT_LINES: usize = 3;
-/// A browser takes long to show more lines.
+/// The most lines that are shown. A browser takes long to show more.
 const SHOWN_LINES_MAX: usize = 5000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

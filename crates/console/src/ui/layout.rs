@@ -112,7 +112,7 @@ pub(crate) struct Page {
 }
 
 impl Page {
-    /// `title` is the main heading, and may be any name. Login and error pages have no `section`.
+    /// Creates a page. `title` is the main heading, and may be any name. Login and error pages have no `section`.
     /// The top-level elements of `body` are stacked with space between them.
     pub(crate) fn new(
         section: impl Into<Option<Section>>,
@@ -138,7 +138,7 @@ impl Page {
         self
     }
 
-    /// Adds a [`badge`] behind the title.
+    /// Adds a [`badge`] after the title.
     pub(crate) fn badge(mut self, badge: Markup) -> Self {
         self.badges.push(badge);
         self

@@ -22,13 +22,14 @@ pub(crate) struct Listing {
 }
 
 impl Listing {
-    /// `url` is that of the whole page, also within a fragment. `default_sort` is like `name` or `-lag`, or empty if
-    /// the list has one fixed order.
+    /// Reads a listing. `url` is that of the whole page, also within a fragment. `default_sort` is like `name` or
+    /// `-lag`, or empty if the list has one fixed order.
     pub(crate) fn new(url: &Url, default_sort: &'static str) -> Self {
         Self::prefixed(url, "", default_sort)
     }
 
-    /// For a second list on a page. With the prefix `members-`, its parameters are `members-q` and so on.
+    /// Like [`new`](Self::new), for a second list on a page. With the prefix `members-`, its parameters are `members-q`
+    /// and so on.
     pub(crate) fn prefixed(url: &Url, prefix: &'static str, default_sort: &'static str) -> Self {
         let mut listing = Self {
             url: url.clone(),
@@ -74,7 +75,7 @@ impl Listing {
         }
     }
 
-    /// The place of each of so many items in the chosen order. Not generic, so that sorting is compiled once instead of
+    /// The place of each of `count` items in the chosen order. Not generic, so that sorting is compiled once instead of
     /// for each page.
     fn places(&self, count: usize, ascending: &dyn Fn(usize, usize) -> Ordering) -> Vec<usize> {
         let mut order = Vec::from_iter(0..count);

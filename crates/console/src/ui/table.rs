@@ -101,7 +101,7 @@ pub(crate) struct Table<'a, const N: usize> {
 }
 
 impl<'a, const N: usize> Table<'a, N> {
-    /// `label` names the rows in the plural, such as "Topics", and is unique within the page.
+    /// Creates a table. `label` names the rows in the plural, such as "Topics", and is unique within the page.
     pub(crate) fn new(label: &'a str, columns: [Column; N]) -> Self {
         let rows = Vec::new();
         Self {
@@ -214,8 +214,14 @@ impl<'a, const N: usize> Table<'a, N> {
             .columns
             .iter()
             .any(|column| column.sort_key == Some(listing.sort_key()));
+        let unknown_order = if is_known {
+            None
+        } else {
+            listing.value("sort")
+        };
+
         html! {
-            @if let Some(order) = listing.value("sort").filter(|_| !is_known) {
+            @if let Some(order) = unknown_order {
                 (notice(Tone::Warning, html! { "This table cannot be sorted by “" (order) "”" }, "Choose a column's heading."))
             }
             @if let Some(page) = listing.value("page").filter(|page| !page.parse().is_ok_and(|page: usize| page > 0)) {
@@ -244,7 +250,11 @@ impl<'a, const N: usize> Table<'a, N> {
 
 impl<const N: usize> Render for Table<'_, N> {
     fn render(&self) -> Markup {
-        let searched = self.listing.filter(|_| self.is_searchable);
+        let searched = if self.is_searchable {
+            self.listing
+        } else {
+            None
+        };
         html! {
             div.table {
                 @if searched.is_some() || self.tools.is_some() {

@@ -42,7 +42,7 @@ pub(crate) fn or_absent(value: Option<impl Render>) -> Markup {
     value.map_or_else(absent, |value| value.render())
 }
 
-/// A name that somebody else chose. It cannot turn the direction of the text around it, and is visible even if it is
+/// A name that someone else chose. It cannot turn the direction of the text around it, and is visible even if it is
 /// blank.
 pub(crate) fn name(text: &str) -> Markup {
     html! {
@@ -157,7 +157,7 @@ fn formatted_time(timestamp_ms: i64, format: &str) -> Markup {
     html! { span.time title={ (timestamp_ms) " ms since 1970" } { (time_text(timestamp_ms, format)) } }
 }
 
-/// A time that no calendar reaches, which a producer may well set, is shown as its number.
+/// Formats a time. A time that no calendar reaches, which a producer may well set, is shown as its number.
 pub(super) fn time_text(timestamp_ms: i64, format: &str) -> String {
     DateTime::from_timestamp_millis(timestamp_ms).map_or_else(
         || timestamp_ms.to_string(),

@@ -13,7 +13,7 @@ use crate::rows::spec::{Sample, Spec};
 
 const LOAD: Load = Load::unkeyed(Rate::PerSecond(5000));
 const OLD_RECORDS: u64 = 300_000;
-/// These take about as long as the backlog needs to drain.
+/// The number of new records. They take about as long as the backlog needs to drain.
 const NEW_RECORDS: u64 = P99_SAMPLES_MIN;
 const SHRINKING: &str = "shrinking_records_per_s";
 const DRAINED: &str = "drained_s";

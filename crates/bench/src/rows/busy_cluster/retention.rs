@@ -10,12 +10,15 @@ use crate::rows::context::Context;
 use crate::rows::spec::{Sample, Spec};
 
 const LOAD: Load = Load::unkeyed(Rate::PerSecond(5000));
-/// These fill two or three segments of each partition. No size is scaled, because a smaller topic would lose nothing.
+/// The number of old records. They fill two or three segments of each partition. No size is scaled, because a smaller
+/// topic would lose nothing.
 const OLD_RECORDS: u64 = 150_000;
-/// These take three seconds. Brokers check retention every second, and remove the files half a second later.
+/// The number of records in each phase. They take three seconds. Brokers check retention every second, and remove the
+/// files half a second later.
 const RECORDS: u64 = 15_000;
 const SEGMENT_BYTES: u64 = 4 << 20;
-/// This keeps more than a partition gets during the measurement, so a slow consumer misses nothing.
+/// The value of `retention.bytes`. It keeps more than a partition gets during the measurement, so a slow consumer
+/// misses nothing.
 const RETENTION_BYTES: u64 = 2 << 20;
 const BEFORE: &str = "before_";
 

@@ -13,7 +13,7 @@ use crate::rows::spec::{Sample, Spec};
 use crate::rows::workload::RECORDS_PER_SECOND;
 use crate::statistics::ENOUGH_ROUNDS;
 
-/// It is set while the brokers run, so that Kafka stays warm.
+/// The setting that makes brokers sync. It is set while the brokers run, so that Kafka stays warm.
 const FLUSH_INTERVAL: &str = "log.flush.interval.messages";
 
 /// A case.

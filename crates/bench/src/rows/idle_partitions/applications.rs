@@ -22,14 +22,15 @@ use crate::schedule::Schedule;
 use crate::statistics::ENOUGH_ROUNDS;
 
 const P50_MS: &str = "p50_ms";
-/// On two cores, Kafka falls behind at five times this rate: each write has its followers' fetches visit all
-/// partitions, and librdkafka's writes to one broker wait for each other.
+/// The rate of records. On two cores, Kafka falls behind at five times this rate: each write has its followers' fetches
+/// visit all partitions, and librdkafka's writes to one broker wait for each other.
 const PER_SECOND: f64 = 20.0;
 /// A round in which the consumers get less of the rate has no cost and no latency, since it has only filled a queue.
 const SUSTAINED_SHARE: f64 = 0.95;
 /// The records that are sent while the producers connect.
 const UNMEASURED: usize = 100;
-/// These take ten seconds. Consumers commit every five, and brokers write their high watermarks as often.
+/// The number of measured records. They take ten seconds. Consumers commit every five, and brokers write their high
+/// watermarks as often.
 const MEASURED: u64 = 200;
 /// How long the last record may take.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -38,7 +39,8 @@ const PROCESSES: usize = 2;
 /// The case.
 #[derive(Default)]
 pub(super) struct RealClients {
-    /// The applications take turns between them. All rounds share them, so that the JVM stays warm.
+    /// The client processes, between which the applications take turns. All rounds share them, so that the JVM stays
+    /// warm.
     processes: RefCell<Option<[Applications; PROCESSES]>>,
 }
 
@@ -148,7 +150,8 @@ fn send_and_receive(
     let mut ticks_before = Ticks::now()?;
     for key in 0..count {
         if key == UNMEASURED {
-            (cpu_before, ticks_before) = (context.cpu_of_all()?, Ticks::now()?);
+            cpu_before = context.cpu_of_all()?;
+            ticks_before = Ticks::now()?;
         }
 
         let (application, topic, partition) = destination(key);

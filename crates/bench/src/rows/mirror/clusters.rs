@@ -22,7 +22,7 @@ pub(super) enum Copier {
 }
 
 impl Copier {
-    /// Its topic, which has one partition.
+    /// The copier's topic, which has one partition.
     pub(super) fn topic(self) -> &'static str {
         match self {
             Self::Mirror => "by-mirror",
@@ -35,7 +35,7 @@ impl Copier {
 pub(super) struct Clusters {
     mirror_maker: Running,
     pub(super) destination: Running,
-    /// It advertises the relay. Only the benchmark's own connections are direct.
+    /// The source, which advertises the relay. Only the benchmark's own connections are direct.
     pub(super) source: Running,
     _relay: Relay,
     _folder: TempDir,

@@ -93,7 +93,7 @@ impl Case for Reading {
     }
 }
 
-/// Sends requests until they have moved so many bytes.
+/// Sends requests until they have moved the given number of bytes.
 fn run(broker: &Running, closed: Closed<'_>, bytes_max: u64) -> Result<Outcome> {
     let window = Window {
         warm: Duration::ZERO,

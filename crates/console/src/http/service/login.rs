@@ -114,10 +114,9 @@ impl Service {
             Ok(Some(viewer)) => viewer,
             Err(error) => return self.login_page(visit, form, Some(&error), false),
         };
-        visit
-            .viewer
-            .iter()
-            .for_each(|former| self.sessions.end(former));
+        if let Some(former) = &visit.viewer {
+            self.sessions.end(former);
+        }
 
         match self.sessions.begin(viewer) {
             Ok(cookie) => self.set_cookie(&mut response, cookie.text(), SESSION_LIFETIME),
@@ -135,7 +134,7 @@ impl Service {
     ) -> Result<Option<Viewer>, PageError> {
         match &self.admission {
             Admission::Open(_) => Ok(None),
-            // Nobody can guess it, so a limit would only let strangers lock the operator out.
+            // The token cannot be guessed, so a limit would only let strangers lock the operator out.
             Admission::StartToken(token)
                 if token.matches(form.text(START_TOKEN).unwrap_or_default()) =>
             {
@@ -206,17 +205,16 @@ impl Service {
         let mut response = rendering::redirect(&visit.url(&["login"]));
 
         if !matches!(self.admission, Admission::Open(_)) {
-            visit
-                .viewer
-                .iter()
-                .for_each(|viewer| self.sessions.end(viewer));
+            if let Some(viewer) = &visit.viewer {
+                self.sessions.end(viewer);
+            }
             self.set_cookie(&mut response, "", Duration::ZERO);
         }
 
         response
     }
 
-    /// A broker no longer accepts a login: the password has changed, or the token has expired.
+    /// Handles that a broker no longer accepts a login: the password has changed, or the token has expired.
     pub(super) fn credentials_refused(
         &self,
         visit: &Visit,
@@ -231,10 +229,9 @@ impl Service {
             });
         }
 
-        visit
-            .viewer
-            .iter()
-            .for_each(|viewer| self.sessions.end(viewer));
+        if let Some(viewer) = &visit.viewer {
+            self.sessions.end(viewer);
+        }
 
         demand(visit, head)
     }

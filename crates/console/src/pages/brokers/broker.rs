@@ -107,7 +107,7 @@ async fn rates(request: &Request, id: i32) -> Result<Vec<Rates>, ClientError> {
     }
 }
 
-/// There are no charts if the broker or the viewer's permissions do not offer them.
+/// The charts of a broker. There are none if the broker or the viewer's permissions do not offer them.
 fn charts(request: &Request, history: &Result<Vec<Rates>, ClientError>) -> Markup {
     let rates = match history {
         Ok(rates) => rates,
@@ -148,7 +148,7 @@ fn charts(request: &Request, history: &Result<Vec<Rates>, ClientError>) -> Marku
     })
 }
 
-/// Returns `None` if the viewer may not see them.
+/// The log directories of a broker. Returns `None` if the viewer may not see them.
 async fn directories(
     request: &Request,
     id: i32,

@@ -17,7 +17,7 @@ use crate::ui::{self, Column, Confirmation, Emphasis, Form, Listing, Table, Tone
 
 const TAB: &str = "dead-letters";
 const LABEL: &str = "Send again";
-/// The list shows so many bytes of a key or a value.
+/// The number of bytes of a key or a value that the list shows.
 const SHOWN_BYTES_MAX: usize = 200;
 const READING_NEEDS: &str =
     "Read on the dead-letter topic, and on the topic of its name with .resent at the end";

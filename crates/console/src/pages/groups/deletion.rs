@@ -113,7 +113,8 @@ pub(super) async fn apply(request: Request) -> PageResult {
     ))
 }
 
-/// A POST to the address of the confirmation means what that page says, and so must not delete the whole group.
+/// The topic whose offsets are to be deleted. A POST to the address of the confirmation means what that page says, and
+/// so must not delete the whole group.
 fn topic_in<'a>(form: &'a Parameters, query: &'a Parameters) -> Option<&'a str> {
     form.get("topic").or_else(|| query.get("topic"))
 }

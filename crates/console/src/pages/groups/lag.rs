@@ -23,7 +23,7 @@ use crate::ui::{self, Column, Emphasis, Listing, Table, Tone};
 #[derive(Default)]
 struct Row<'a> {
     progress: PartitionProgress,
-    /// Only share groups have several.
+    /// The members that read the partition. Only share groups have several.
     members: Vec<&'a MemberDescription>,
 }
 
@@ -63,7 +63,7 @@ pub(super) async fn show(request: Request) -> PageResult {
     Ok(group.page("", ui::refreshing("lag", body)).into())
 }
 
-/// `None` unless it is a share group whose deliveries the viewer can learn.
+/// The deliveries of a group. `None` unless it is a share group whose deliveries the viewer can learn.
 async fn deliveries(group: &Group<'_>) -> Option<Result<ShareDeliveries, ClientError>> {
     if !group.lag.is_share_group() {
         return None;
@@ -84,7 +84,7 @@ async fn deliveries(group: &Group<'_>) -> Option<Result<ShareDeliveries, ClientE
     }
 }
 
-/// The tab with all rebalances reports an error.
+/// The latest rebalance of a group. The tab with all rebalances reports an error.
 async fn latest_rebalance(group: &Group<'_>) -> Option<Rebalance> {
     group.lag.rebalanced_at_ms?;
 
@@ -401,6 +401,12 @@ fn partition_cells(group: &Group<'_>, topic: &str, index: i32, row: &Row<'_>) ->
     };
 
     let stable = last_stable_offset.filter(|stable| Some(*stable) < end_offset);
+    let stable_and_next = if group.lag.is_share_group() {
+        None
+    } else {
+        stable.zip(next_offset(&row.progress))
+    };
+
     [
         ui::link(group.request.url(&["topics", topic]), topic),
         ui::number(index),
@@ -414,7 +420,7 @@ fn partition_cells(group: &Group<'_>, topic: &str, index: i32, row: &Row<'_>) ->
             (lag_records(lag))
             @if lag.beyond_end_partition_count > 0 { (ui::remark(ui::toned(Tone::Warning, "beyond the end"))) }
             @if lag.uncommitted_partition_count > 0 { (ui::remark(ui::toned(Tone::Warning, "no offset"))) }
-            @if let Some((stable, offset)) = stable.zip(next_offset(&row.progress)).filter(|_| !group.lag.is_share_group()) {
+            @if let Some((stable, offset)) = stable_and_next {
                 (ui::remark(html! { (ui::number((stable - offset).max(0))) " stable" }))
             }
         },

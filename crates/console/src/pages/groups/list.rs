@@ -113,7 +113,9 @@ async fn measure(request: &Request, groups: &[GroupListing]) -> Measurements {
         .await
     {
         match lag {
-            Ok(lag) => drop(measured.groups.insert(id, lag)),
+            Ok(lag) => {
+                measured.groups.insert(id, lag);
+            }
             // The group has just been deleted.
             Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {}
             Err(error) => measured.error = measured.error.or(Some(error)),

@@ -245,15 +245,14 @@ fn form(group: &Group<'_>, error: Option<&str>) -> Markup {
 
 /// The number of records that a change skips, or if it is negative, that the group reads again.
 fn movement(group: &GroupLag, (topic, index): &PartitionName, reset: &OffsetReset) -> Option<i64> {
-    // A share group has also finished records after its start offset, and a reset forgets that. Only its backlog tells
+    // A share group has also finished records after its start offset, and a reset forgets that. Only its backlog says
     // how many.
     let finished = || {
-        let progress = group
-            .topics
-            .get(topic)
-            .filter(|_| group.is_share_group())?
-            .partitions
-            .get(index)?;
+        if !group.is_share_group() {
+            return None;
+        }
+
+        let progress = group.topics.get(topic)?.partitions.get(index)?;
 
         Some(progress.end_offset? - progress.lag.records?)
     };

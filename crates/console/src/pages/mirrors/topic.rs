@@ -49,7 +49,7 @@ pub(super) fn lag(topic: &MirroredTopic) -> Option<MirrorLag> {
         .then(|| MirrorLag::current(topic.partitions.values()))
 }
 
-/// The badges behind the name of a topic.
+/// The badges after the name of a topic.
 pub(in crate::pages) fn badges(mirrors: &Mirrors, name: &str) -> Markup {
     html! {
         @if mirrors.is_copy(name) { (ui::badge(Tone::Info, "Mirror")) " " }
@@ -61,8 +61,12 @@ pub(in crate::pages) fn badges(mirrors: &Mirrors, name: &str) -> Markup {
 /// Says why the topic in the address is read-only.
 pub(in crate::pages) fn notice(request: &Request, mirrors: &Mirrors) -> Markup {
     let name = request.name("topic");
+    if !mirrors.is_copy(name) {
+        return html! {};
+    }
+
     html! {
-        @if let Some((Some(mirror), _)) = mirrors.topic(name).filter(|_| mirrors.is_copy(name)) {
+        @if let Some((Some(mirror), _)) = mirrors.topic(name) {
             (ui::notice(Tone::Info, "This topic is a read-only copy", html! {
                 "Its records, partitions and most settings come from the source of the mirror "
                 (ui::link(request.url(&["mirrors", &mirror.name]), &mirror.name)) ". Producers are admitted once that has stopped."
@@ -79,7 +83,10 @@ pub(in crate::pages) fn partitions(
     name: &str,
     partitions: &[&PartitionInfo],
 ) -> Markup {
-    let Some((_, topic)) = mirrors.topic(name).filter(|_| mirrors.is_copy(name)) else {
+    if !mirrors.is_copy(name) {
+        return html! {};
+    }
+    let Some((_, topic)) = mirrors.topic(name) else {
         return html! {};
     };
 
@@ -120,9 +127,12 @@ pub(in crate::pages) fn partitions(
 }
 
 fn partition_state(topic: &MirroredTopic, partition: &MirroredPartition) -> Markup {
-    let stall = partition
-        .stall()
-        .filter(|_| topic.state == Some(MirrorState::Mirroring));
+    let is_mirroring = topic.state == Some(MirrorState::Mirroring);
+    let stall = if is_mirroring {
+        partition.stall()
+    } else {
+        None
+    };
     html! {
         @if let Some(it) = &partition.failure { (failure(it)) }
         @else if partition.leader_epoch.is_none() { (ui::badge(Tone::Warning, "Unknown")) (ui::remark("No leader has answered.")) }

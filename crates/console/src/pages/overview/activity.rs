@@ -44,7 +44,11 @@ impl Activity {
             traffic = reported
                 .ok()
                 .filter(|traffic| !traffic.by_broker.is_empty());
-            topics = by_topic.ok().filter(|_| traffic.is_some());
+            topics = if traffic.is_some() {
+                by_topic.ok()
+            } else {
+                None
+            };
         }
 
         history.samples().wants_end_offsets = traffic.is_none();
@@ -284,10 +288,11 @@ impl Activity {
         );
 
         // A finding names the coordinators that are missing.
-        let error = samples
-            .lag_error
-            .as_ref()
-            .filter(|_| cluster.has_all_groups());
+        let error = if cluster.has_all_groups() {
+            samples.lag_error.as_ref()
+        } else {
+            None
+        };
         let body = html! {
             @if let Some(error) = error { (ui::notice(Tone::Warning, "Some groups are missing", error.message())) }
             (table.complete_if(is_complete))

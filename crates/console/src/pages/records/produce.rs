@@ -20,9 +20,10 @@ use crate::records::{
 use crate::ui::{self, Emphasis, Field, Form, Page, Section, Tone};
 
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Percent-encoding triples a text at worst, and the form must stay within the server's limit.
+/// The largest record that the form copies. Percent-encoding triples a text at worst, and the form must stay within the
+/// server's limit.
 const COPY_BYTES_MAX: usize = 1_300_000;
-/// Nobody pastes a longer command.
+/// The longest command that is shown. A longer one is too long to paste.
 const COMMAND_BYTES_MAX: usize = 16_000;
 
 /// The choices of a field, each with its name in the form and its label.

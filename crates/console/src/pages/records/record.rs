@@ -227,8 +227,9 @@ async fn parts(stored: &StoredRecord, selector: &mut Selector, address: &Url) ->
     ] {
         let decoded = selector.decode(stored, part, ON_PAGE.text_bytes).await;
         let description = rows::description(bytes.as_ref(), decoded.as_ref());
-        panels.push(match decoded.filter(|_| bytes.as_ref().is_some_and(|bytes| !bytes.is_empty())) {
-            Some(decoded) => {
+        let has_bytes = bytes.as_ref().is_some_and(|bytes| !bytes.is_empty());
+        panels.push(match decoded {
+            Some(decoded) if has_bytes => {
                 let name = title.to_lowercase();
                 let fetched = selector.schema_of(stored, part);
                 let body = html! { (rows::block(&decoded)) @if let Some(it) = fetched { (schema(&name, it)) } };
@@ -236,7 +237,7 @@ async fn parts(stored: &StoredRecord, selector: &mut Selector, address: &Url) ->
                     ui::button(Emphasis::Plain, &format!("Download the {name}"), address.clone().join(&name));
                 ui::panel_with(title, html! { (ui::muted(description)) (download) }, body)
             }
-            None => ui::panel(title, html! { p { (description) } }),
+            _ => ui::panel(title, html! { p { (description) } }),
         });
     }
 

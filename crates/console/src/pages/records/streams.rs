@@ -18,11 +18,11 @@ use crate::records::{
 };
 use crate::ui::{self, Tone};
 
-/// After either of these, the viewer has to ask for more.
+/// The limits of a search's stream. After either of them, the viewer has to ask for more.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(60);
 const SEARCH_BYTES_MAX: usize = 4_000_000_000;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
-/// A forgotten page does not read for ever.
+/// How long a live view runs, so that a forgotten page does not read for ever.
 const TAIL_TIME_MAX: Duration = Duration::from_secs(30 * 60);
 
 /// Continues the search of a page until that is full.
@@ -124,7 +124,8 @@ pub(super) async fn tail(request: Request) -> PageResult {
     .await
 }
 
-/// Rows and report travel together, so that a viewer who cancels goes on exactly after the rows that have arrived.
+/// The event with new rows. Rows and report travel together, so that a viewer who cancels goes on exactly after the
+/// rows that have arrived.
 fn update(rows: &[[Markup; 5]], report: &Report) -> Event {
     let markup = html! {
         table { tbody #record-rows { @for cells in rows { (ui::table_row(&COLUMNS, cells)) } } }

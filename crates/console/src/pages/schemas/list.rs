@@ -10,7 +10,7 @@ pub(super) async fn show(request: Request) -> PageResult {
     let listing = Listing::new(&request.current_url(), "name");
     let wanted = listing.clone();
 
-    // A registry searches only for the beginning of a name, and does not tell the number of its subjects.
+    // A registry searches only for the beginning of a name, and does not report the number of its subjects.
     let reading = with_registry(&request, |client| async move {
         let mut subjects = client.subjects().await?;
         subjects.retain(|subject| wanted.matches(subject));

@@ -54,7 +54,7 @@ pub(super) async fn show(request: Request) -> PageResult {
         .into())
 }
 
-/// A viewer may be allowed to read the schemas of a subject, but not its settings.
+/// Shows a setting of a subject. A viewer may be allowed to read the schemas of a subject, but not its settings.
 fn setting(label: &str, value: Result<Option<String>, LookupError>) -> Markup {
     match value {
         Ok(value) => ui::figure(label, ui::or_unknown(value.map(ui::literal)), ""),
@@ -62,7 +62,7 @@ fn setting(label: &str, value: Result<Option<String>, LookupError>) -> Markup {
     }
 }
 
-/// The latest version is the first row.
+/// The table of versions. The latest version is the first row.
 fn versions(request: &Request, ascending: &[i32]) -> Markup {
     let subject = request.name("subject");
     let listing = Listing::new(&request.current_url(), "");

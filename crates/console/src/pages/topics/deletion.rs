@@ -66,7 +66,7 @@ impl Change for TopicDeletion {
         only(deleted).map_err(|error| topic_error(&self.name, error).needing("Delete on the topic"))
     }
 
-    /// A client may have created the topic again.
+    /// Whether the broker shows the deletion. A client may have created the topic again.
     async fn is_visible(&self, admin: &Admin) -> bool {
         !describe(admin, &self.name)
             .await

@@ -71,7 +71,7 @@ impl Topic {
 /// What only the brokers of a topic know.
 struct Details {
     sizes: Result<PartitionSizes, ClientError>,
-    /// `None` for Apache Kafka.
+    /// The rates of the topics. `None` for Apache Kafka.
     rates: Option<Result<TopicRates, ClientError>>,
 }
 
@@ -254,7 +254,7 @@ pub(super) async fn show(request: Request) -> PageResult {
             (gaps([
                 gap("Sizes", details.sizes.as_ref().map(|it| &it.unanswered)),
                 gap("Remote sizes", remote.as_ref().map(|it| &it.unanswered)),
-                gap("Mirrors", mirrored.as_ref().map(|it| &it.unanswered)).filter(|_| request.viewer().has_mirrors()),
+                if request.viewer().has_mirrors() { gap("Mirrors", mirrored.as_ref().map(|it| &it.unanswered)) } else { None },
                 details.rates.as_ref().and_then(|rates| gap("Rates", rates.as_ref().map(|it| &it.unanswered))),
             ]))
         }
@@ -295,7 +295,7 @@ fn views(url: &Url, current: View, topics: &[Topic]) -> Markup {
     ui::choices("Kinds of topics", choices)
 }
 
-/// Without `details`, their cells show that they are loading.
+/// The table of topics. Without `details`, their cells show that they are loading.
 fn table<'a>(
     request: &Request,
     listing: &'a Listing,

@@ -34,11 +34,11 @@ struct TopicState<'a> {
     starts: PartitionOffsets,
     ends: PartitionOffsets,
     sizes: Result<PartitionSizes, ClientError>,
-    /// Empty if the viewer may not see them.
+    /// The settings of the topic. They are empty if the viewer may not see them.
     configs: Vec<ConfigEntry>,
-    /// `None` for Apache Kafka.
+    /// The rates of the topic. `None` for Apache Kafka.
     rates: Option<Result<TopicRates, ClientError>>,
-    /// `None` for Apache Kafka, and if all replicas are in sync.
+    /// The replicas that are out of sync. `None` for Apache Kafka, and if all replicas are in sync.
     out_of_sync: Option<Result<OutOfSyncReplicas, ClientError>>,
     remote: Result<RemoteStorage, ClientError>,
 }
@@ -64,8 +64,11 @@ pub(super) async fn show(request: Request) -> PageResult {
         mirrors::describe(&request),
     )
     .await;
-    let mirror_gap = gap("Mirrors", mirrored.as_ref().map(|it| &it.unanswered))
-        .filter(|_| request.viewer().has_mirrors());
+    let mirror_gap = if request.viewer().has_mirrors() {
+        gap("Mirrors", mirrored.as_ref().map(|it| &it.unanswered))
+    } else {
+        None
+    };
     let mirrored = mirrored.unwrap_or_default();
 
     let readers = request
@@ -126,7 +129,7 @@ impl<'a> TopicState<'a> {
             false => visible.iter().copied().map(named).collect(),
         };
 
-        // A leader that has just died must not hold up the page that tells of it.
+        // A leader that has just died must not hold up the page that reports it.
         let admin = &without_retries(request.admin());
         let is_dohle = request.is_dohle().await;
         let rates = async {
@@ -191,7 +194,7 @@ impl<'a> TopicState<'a> {
             .as_deref()
     }
 
-    /// `None` unless a broker reports the topic as tiered. Apache Kafka never does.
+    /// The topic's tiered storage. `None` unless a broker reports the topic as tiered. Apache Kafka never does.
     fn tiered(&self) -> Option<&RemoteStorage> {
         self.remote
             .as_ref()
@@ -289,7 +292,7 @@ impl<'a> TopicState<'a> {
             (gaps([
                 unread.map(|error| format!("Some offsets are not known: {}", why_no_offset(error))),
                 gap("Sizes", self.sizes.as_ref().map(|it| &it.unanswered)),
-                gap("Remote sizes", self.remote.as_ref().map(|it| &it.unanswered)).filter(|_| self.is_tiered()),
+                if self.is_tiered() { gap("Remote sizes", self.remote.as_ref().map(|it| &it.unanswered)) } else { None },
                 self.rates.as_ref().and_then(|rates| gap("Rates", rates.as_ref().map(|it| &it.unanswered))),
                 self.out_of_sync.as_ref().and_then(|replicas| gap(reasons, replicas.as_ref().map(|it| &it.unanswered))),
                 mirror_gap,
@@ -304,11 +307,17 @@ impl<'a> TopicState<'a> {
             .map(|partition| self.offset_count(partition))
             .sum();
 
-        let sizes = self.sizes.as_ref().ok().filter(|_| self.is_complete);
+        let sizes = if self.is_complete {
+            self.sizes.as_ref().ok()
+        } else {
+            None
+        };
         let size = sizes.map(|sizes| {
-            sizes
-                .of_topic(self.name)
-                .filter(|_| is_covered(self.description, &sizes.unanswered))
+            if is_covered(self.description, &sizes.unanswered) {
+                sizes.of_topic(self.name)
+            } else {
+                None
+            }
         });
 
         let rates = self
@@ -350,8 +359,12 @@ impl<'a> TopicState<'a> {
 
         let deletes = policy.contains("delete");
         let compacts = policy.contains("compact");
-        let time = limit("retention.ms").filter(|_| deletes);
-        let size = limit("retention.bytes").filter(|_| deletes);
+        let time = if deletes { limit("retention.ms") } else { None };
+        let size = if deletes {
+            limit("retention.bytes")
+        } else {
+            None
+        };
         let value = match (time, size) {
             (Some(time), _) => ui::duration_ms(time),
             (None, Some(size)) => ui::bytes(size),

@@ -105,7 +105,7 @@ fn value(name: &str, text: Option<&str>) -> Markup {
 struct SettingChange {
     topic: String,
     present: ConfigEntry,
-    /// `None` removes the topic's own value.
+    /// The new value. `None` removes the topic's own value.
     value: Option<String>,
 }
 

@@ -24,9 +24,9 @@ const OFFSETS: &str = "offsets";
 /// What a viewer has asked for.
 #[derive(Debug)]
 pub(super) struct ResetInput {
-    /// `None` stands for all topics in which the group has offsets.
+    /// The topic to reset. `None` stands for all topics in which the group has offsets.
     pub(super) topic: Option<String>,
-    /// Empty for all partitions.
+    /// The partitions to reset. The set is empty for all partitions.
     pub(super) partitions: BTreeSet<i32>,
     pub(super) target: ResetTarget,
     target_options: Vec<String>,
