@@ -1,9 +1,11 @@
 //! The effects of a decision.
 
+use std::hash::Hash;
+
 use dohle_protocol::transactions::TransactionCheck;
 use tokio::time::Instant;
 
-use crate::{Allowance, Coordinator, DeferredReply, ImmediateReplies, Responder};
+use crate::{Allowance, Coordinator, DeferredReply, FlushSubject, ImmediateReplies, Responder};
 
 /// A change to the timers of a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,8 +35,8 @@ pub struct Effects<C: Coordinator> {
     pub is_applied_first: bool,
     /// Whether all replicas flush the records.
     pub needs_flush: bool,
-    /// Whether the replies and completions also wait for the flushes that have been asked for so far.
-    pub awaits_flush: bool,
+    /// The subject for whose flushes the replies and completions also wait.
+    pub flush_subject: Option<FlushSubject>,
     /// The producer in whose transaction the records are written, if any.
     pub transaction: Option<TransactionalProducer>,
     /// The offset before which the log's records are deleted, once everything that the log then contains is committed.
@@ -65,7 +67,7 @@ impl<C: Coordinator> Default for Effects<C> {
             may_be_split: false,
             is_applied_first: false,
             needs_flush: false,
-            awaits_flush: false,
+            flush_subject: None,
             transaction: None,
             redundant_before: None,
             memory: Allowance::default(),
@@ -91,15 +93,16 @@ impl<C: Coordinator> Effects<C> {
     }
 
     /// Has all replicas flush the decision's records, whatever the topic's settings. It is for rare records that a
-    /// power cut must not lose. Only this decision's replies and completions wait for the disks.
-    pub fn flush(&mut self) {
+    /// power cut must not lose. Only the decisions about `subject`, such as the id of a group, wait for the disks.
+    pub fn flush(&mut self, subject: &(impl Hash + ?Sized)) {
         self.needs_flush = true;
-        self.await_flush();
+        self.await_flush(subject);
     }
 
-    /// Lets the decision's replies and completions wait for the flushes of earlier decisions, on which they depend.
-    pub fn await_flush(&mut self) {
-        self.awaits_flush = true;
+    /// Lets the decision's replies and completions wait for the earlier flushes of `subject`, also for those of an
+    /// earlier leader. Without any, they only wait for the commit.
+    pub fn await_flush(&mut self, subject: &(impl Hash + ?Sized)) {
+        self.flush_subject = Some(FlushSubject::new(subject));
     }
 
     /// Writes the decision's records as a part of a producer's transaction. They take effect when it commits.

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use crate::budget::Meter;
 use crate::encoding::EncodedRecords;
+use crate::flushes::PendingFlushes;
 use crate::loader::{LoadError, load};
 use crate::timers::Timers;
 use crate::{
@@ -156,6 +157,7 @@ struct Shard<C: Coordinator> {
     /// The turns that wait for a flush. They are apart from the others, so that a slow disk holds up only the decisions
     /// that need it.
     flushing: VecDeque<UncommittedTurn<C>>,
+    pending_flushes: PendingFlushes,
     completed: VecDeque<(C::Completion, Result<(), CoordinatorError>)>,
     turn: Turn<C>,
     effects: Effects<C>,
@@ -278,6 +280,7 @@ impl<C: Coordinator> Shard<C> {
             timers: Timers::default(),
             committing: VecDeque::new(),
             flushing: VecDeque::new(),
+            pending_flushes: PendingFlushes::inherited(),
             completed: VecDeque::new(),
             turn: Turn::new(options.logs.codec(), None),
             effects: Effects::default(),
@@ -607,7 +610,7 @@ impl<C: Coordinator> Shard<C> {
         let mut records = std::mem::take(&mut self.effects.records);
         let may_be_split = std::mem::take(&mut self.effects.may_be_split);
         let needs_flush = std::mem::take(&mut self.effects.needs_flush);
-        let awaits_flush = std::mem::take(&mut self.effects.awaits_flush);
+        let flush_subject = self.effects.flush_subject.take();
         let mut transaction = self.effects.transaction.take();
         if records.is_empty() {
             transaction = None;
@@ -639,6 +642,13 @@ impl<C: Coordinator> Shard<C> {
             return;
         }
 
+        if needs_flush && let Some(subject) = flush_subject {
+            let end_offset = self.end_offset + self.turn.records.len() as i64;
+            self.pending_flushes.add(subject, end_offset);
+        }
+
+        let awaits_flush =
+            flush_subject.is_some_and(|subject| self.pending_flushes.may_include(subject));
         let waiting = if awaits_flush {
             &mut self.turn.waiting_for_flush
         } else {
@@ -841,6 +851,8 @@ impl<C: Coordinator> Shard<C> {
 
     /// Releases what has waited for the flushes up to `end_offset`.
     fn release_flushed(&mut self, end_offset: i64) {
+        self.pending_flushes.finish_below(end_offset);
+
         while let Some(front) = self
             .flushing
             .pop_front_if(|front| front.end_offset <= end_offset)

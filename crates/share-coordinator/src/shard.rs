@@ -79,11 +79,6 @@ pub(crate) struct ShareShard {
     /// partitions share one. After a failed append, a key stays here until its next record or the next pruning,
     /// which costs only an append of its own.
     unapplied: BTreeSet<SharePartitionKey>,
-    /// The share partitions with a start offset that is not known to be on all disks yet. Every reply about them waits
-    /// for that, even the reply to a retry after a timeout.
-    unflushed: BTreeMap<SharePartitionKey, u64>,
-    /// The number of flushes that this shard has asked for. It distinguishes the flushes of one share partition.
-    flush_count: u64,
     /// The offset after the last record that was applied.
     end_offset: i64,
 }
@@ -95,8 +90,6 @@ impl ShareShard {
             topics,
             states: BTreeMap::new(),
             unapplied: BTreeSet::new(),
-            unflushed: BTreeMap::new(),
-            flush_count: 0,
             end_offset: 0,
         }
     }
@@ -109,6 +102,9 @@ impl ShareShard {
         effects: &mut Effects<Self>,
     ) {
         let is_initialization = matches!(operation, Operation::Initialize(..));
+
+        // Any reply may reveal a start offset that is not on all disks yet, even the reply to a retry.
+        effects.await_flush(&key);
 
         let value = match operation {
             Operation::Initialize(state, responder) => answer(
@@ -136,21 +132,11 @@ impl ShareShard {
             // If a power cut loses any other record, jobs are only repeated. Without one of these, the group would skip
             // jobs: those that a reset has brought back, or all that wait, by `share.auto.offset.reset`.
             if has_start_offset(&value) && (is_initialization || self.lacks_start_offset(&key)) {
-                effects.flush();
-                self.flush_count += 1;
-                self.unflushed.insert(key.clone(), self.flush_count);
+                effects.flush(&key);
             }
 
             self.unapplied.insert(key.clone());
-            effects.append(ShareRecord {
-                key: key.clone(),
-                value,
-            });
-        }
-
-        if let Some(number) = self.unflushed.get(&key) {
-            effects.await_flush();
-            effects.when_committed((key, *number));
+            effects.append(ShareRecord { key, value });
         }
     }
 
@@ -408,8 +394,7 @@ impl Coordinator for ShareShard {
     type Request = ShareRequest;
     type Record = ShareRecord;
     type Timer = ShareTimer;
-    /// A flush for a share partition, with its number.
-    type Completion = (SharePartitionKey, u64);
+    type Completion = ();
 
     fn encode(record: &ShareRecord, key: &mut Writer, value: &mut Writer) -> bool {
         record.encode(key, value)
@@ -469,19 +454,13 @@ impl Coordinator for ShareShard {
             Input::Timer(ShareTimer::Pruning) => {
                 // The state is settled, so these are left from failed appends.
                 self.unapplied.clear();
-                self.unflushed
-                    .retain(|key, _| self.states.contains_key(key));
                 self.prune(effects);
 
                 // The tombstones may have failed when the topics were deleted.
                 self.remove_deleted_topics(effects);
                 self.set_timer(ShareTimer::Pruning, now, effects);
             }
-            Input::Completed((key, number), result) => {
-                if result.is_ok() && self.unflushed.get(&key) == Some(&number) {
-                    self.unflushed.remove(&key);
-                }
-            }
+            Input::Completed(..) => {}
         }
     }
 

@@ -98,3 +98,19 @@ fn follower_whose_sync_does_not_end_leaves_the_isr_so_that_a_queue_can_start() {
         wait_for(placement, |it| !it.isr_nodes.contains(&3)).await;
     });
 }
+
+#[test]
+fn member_of_a_new_queue_gets_no_job_before_its_group_is_on_all_disks() {
+    const SYNC: Duration = Duration::from_secs(20);
+
+    simulate_one(23, PATIENT, async |site| {
+        prepare(site).await;
+        site.place(SHARE_STATE, &[1]).await;
+        slow_down(site, 3, SYNC);
+
+        let began = Instant::now();
+        wait_for_new_job(site, "printing").await;
+
+        assert!(began.elapsed() >= SYNC, "{:?}", began.elapsed());
+    });
+}

@@ -72,6 +72,11 @@ impl ShareGroupManager {
         heartbeat: Heartbeat,
         responder: ShareResponder<HeartbeatReply>,
     ) {
+        // A member must not get a partition while a power cut could make the group forget that it reads the topic.
+        context
+            .effects
+            .await_flush(heartbeat.request.group_id.as_str());
+
         let epoch = heartbeat.request.member_epoch;
         let decided = if let Some(interval) = self.extend_session(context, &heartbeat.request) {
             Ok(HeartbeatReply::new(

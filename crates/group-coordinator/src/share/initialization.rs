@@ -161,8 +161,10 @@ impl ShareGroupManager {
         self.retry_times
             .retain(|id, at| *at > now && *id != group_id);
         if partitions.is_empty() && !draft.group.state_partitions.initializing.is_empty() {
-            self.retry_times
-                .insert(group_id, now + draft.settings.heartbeat_interval);
+            self.retry_times.insert(
+                Arc::clone(&group_id),
+                now + draft.settings.heartbeat_interval,
+            );
         }
 
         draft.submit(context.effects);
@@ -170,7 +172,7 @@ impl ShareGroupManager {
         // If a power cut took this record, a partition that is added to the topic would be mistaken for one of a new
         // subscription, and the reset policy `latest` would skip its first records.
         if !partitions.is_empty() {
-            context.effects.flush();
+            context.effects.flush(&*group_id);
         }
 
         Ok(())
