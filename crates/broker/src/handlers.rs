@@ -163,8 +163,8 @@ pub(crate) const INVALID_REQUEST: &str = "This most likely occurs because of a r
                                           library or the message was sent to an incompatible broker. See the broker \
                                           logs for more details.";
 
-/// A request of another node may have so many times the elements of a client's, because it gathers the calls of many
-/// clients.
+/// The factor by which a request of another node may have more elements than a client's, because it gathers the calls
+/// of many clients.
 const NODE_ELEMENTS_FACTOR: usize = 8;
 
 /// Why a handler has returned before its request had any effect.
@@ -371,6 +371,7 @@ fn read<R>(
     let elements_max = budget.map_or(usize::MAX, |budget| {
         budget.elements().saturating_mul(factor)
     });
+
     let mut reader = Reader::new(body).with_elements_max(elements_max);
     let allowed = reader.elements_left();
 
@@ -386,10 +387,12 @@ fn read<R>(
     Ok(request)
 }
 
+/// Reads the body of a request that is a generated message.
 fn decode<R: Message>(context: &RequestContext<'_>, body: &Bytes) -> Result<R, NotHandled> {
     read(context, body, R::decode)
 }
 
+/// Counts the errors in a handler's response, throttles it and encodes it, now or once it is ready.
 fn finish<R: Message + Send + 'static>(
     context: &RequestContext<'_>,
     key: ApiKey,
@@ -399,6 +402,7 @@ fn finish<R: Message + Send + 'static>(
     let correlation_id = context.header.correlation_id;
     let broker = Arc::clone(context.broker);
     let meter = context.meter.clone();
+
     let encode = move |mut response: R| {
         broker.request_errors.count_all(key, &response);
         let delay = meter.throttle(&mut response);

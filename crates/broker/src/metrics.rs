@@ -28,9 +28,9 @@ pub use values::{Family, Number, Sample, Value, Values};
 /// How the values of a metric develop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Up and down.
+    /// A value that goes up and down.
     Gauge,
-    /// Up only, from 0 at the start of the process. The name ends in `_total`.
+    /// A value that only goes up, from 0 at the start of the process. The name ends in `_total`.
     Counter,
     /// A counter whose name does not end in `_total`, because Kafka's does not.
     Count,
@@ -41,20 +41,20 @@ pub enum Kind {
 /// One metric.
 #[derive(Debug)]
 pub struct Definition {
-    /// Its name in Prometheus' text format.
+    /// The name of the metric in Prometheus' text format.
     pub name: &'static str,
-    /// Its name in the JMX exporter's own rules for Kafka, if that differs.
+    /// The name of the metric in the JMX exporter's own rules for Kafka, if that differs.
     pub other_name: Option<&'static str>,
-    /// How its values develop.
+    /// How the values of the metric develop.
     pub kind: Kind,
-    /// The names of its labels.
+    /// The names of the metric's labels.
     pub labels: &'static [&'static str],
-    /// Its meaning, in one sentence.
+    /// The meaning of the metric, in one sentence.
     pub meaning: &'static str,
 }
 
 impl Definition {
-    /// Both names, or the only one.
+    /// Returns both names of the metric, or its only one.
     pub fn names(&self) -> impl Iterator<Item = &'static str> {
         std::iter::once(self.name).chain(self.other_name)
     }

@@ -101,7 +101,7 @@ pub enum NodeError {
     /// The controller did not start.
     #[error(transparent)]
     Controller(#[from] ControllerError),
-    /// The broker does not start.
+    /// The broker did not start.
     #[error(transparent)]
     Broker(#[from] BrokerError),
 }
@@ -217,9 +217,9 @@ pub struct Node {
     addresses: Vec<(String, SocketAddr)>,
     monitor: NodeMonitor,
     safe_stop: SafeStop,
-    /// Aborted when the node is dropped.
+    /// The background tasks, which are aborted when the node is dropped.
     _tasks: JoinSet<()>,
-    /// Held for its lock, unless the broker holds it.
+    /// The directory of the metadata log. It is held for its lock, unless the broker holds it.
     _metadata_directory: Option<LogDirectory>,
 }
 

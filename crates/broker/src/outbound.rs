@@ -1,4 +1,4 @@
-//! Connections to other nodes, and what they tell about nodes that are gone.
+//! Connections to other nodes, and what they reveal about nodes that are gone.
 
 mod connection_pool;
 pub(crate) mod controller_connections;

@@ -98,12 +98,13 @@ pub(crate) struct AcknowledgementCounts {
 struct Group {
     settings: GroupSettings,
     partitions: BTreeMap<TopicIdPartition, Arc<SharePartition>>,
-    /// Whether a task waits to drop it.
+    /// Whether a task waits to drop the group.
     is_retiring: bool,
 }
 
 impl Group {
-    /// The share partition, if requests may use it. With `verifies`, it starts checking its stored state.
+    /// The share partition, if requests may use it. With `verifies`, the share partition starts checking its stored
+    /// state.
     fn current(&self, id: TopicIdPartition, verifies: bool) -> Option<Arc<SharePartition>> {
         let share = self
             .partitions
@@ -119,9 +120,12 @@ impl Group {
 
     /// Closes and drops the share partitions for which `is_obsolete` is true.
     fn drop_partitions(&mut self, is_obsolete: impl Fn(&SharePartition) -> bool) {
-        self.partitions
-            .extract_if(.., |_, share| is_obsolete(share))
-            .for_each(|(_, share)| share.close());
+        let obsolete = self
+            .partitions
+            .extract_if(.., |_, share| is_obsolete(share));
+        for (_, share) in obsolete {
+            share.close();
+        }
     }
 }
 
@@ -131,7 +135,8 @@ impl Drop for Group {
     }
 }
 
-/// Locked before a session or a share partition, never after one. Requests only read it, unless they add or remove one.
+/// The sessions and groups of a broker. The registry is locked before a session or a share partition, never after one.
+/// Requests only read it, unless they add or remove one of these.
 #[derive(Debug, Default)]
 struct Registry {
     sessions: ShareSessionCache<Arc<Session>>,
@@ -144,17 +149,15 @@ impl Registry {
     /// read their state before that has ended. So do those with pauses, whose ends are not stored. Returns one of them.
     fn retire(&mut self, group_id: &Arc<str>) -> Option<Arc<SharePartition>> {
         let group = self.groups.get_mut(group_id)?;
-
         if self.sessions.has_group(group_id) {
             group.is_retiring = false;
             return None;
         }
 
         group.drop_partitions(|share| share.is_settled() && !share.has_pauses());
-        group
-            .partitions
-            .values()
-            .for_each(SharePartition::verify_if_waiting);
+        for share in group.partitions.values() {
+            share.verify_if_waiting();
+        }
 
         let unsettled = group.partitions.values().next().cloned();
         if unsettled.is_none() {
@@ -263,6 +266,7 @@ impl SharePartitionManager {
         let Registry {
             sessions, groups, ..
         } = &mut *self.0.registry.write();
+
         let is_known = sessions.knows_connection(connection.id());
         let sessions_max =
             usize::try_from(self.0.effective.load().group_share_max_share_sessions).unwrap_or(0);
@@ -303,8 +307,8 @@ impl SharePartitionManager {
             .ok_or(SessionError::NotFound)?
             .settings;
         drop(registry);
-        session.advance(epoch)?;
 
+        session.advance(epoch)?;
         Ok((session, settings.window.lock_duration))
     }
 
@@ -339,15 +343,12 @@ impl SharePartitionManager {
     /// Notes that a member has sent the last request of its session. What it releases from now on gets no pause.
     pub(crate) fn hand_over(&self, key: &SessionKey) {
         let registry = self.0.registry.read();
-        let group = registry
-            .groups
-            .get(&key.group_id)
-            .filter(|group| group.settings.window.backoff.is_on());
-        for share in group
-            .into_iter()
-            .flat_map(|group| group.partitions.values())
+        if let Some(group) = registry.groups.get(&key.group_id)
+            && group.settings.window.backoff.is_on()
         {
-            share.hand_over(&key.member_id);
+            for share in group.partitions.values() {
+                share.hand_over(&key.member_id);
+            }
         }
     }
 
@@ -359,7 +360,7 @@ impl SharePartitionManager {
         }
     }
 
-    /// Releases the records of a session that has ended. The group's last one takes the share partitions with it.
+    /// Releases the records of a session that has ended. The group's last session takes the share partitions with it.
     fn release(&self, registry: &mut Registry, key: &SessionKey) {
         self.0.session_ended.notify_one();
 
@@ -377,6 +378,7 @@ impl SharePartitionManager {
             return;
         }
 
+        // The group is dropped once its writes and pauses have ended.
         let shared = Arc::downgrade(&self.0);
         let group_id = Arc::clone(&key.group_id);
         self.0.services.spawn(async move {
@@ -425,11 +427,12 @@ impl SharePartitionManager {
             turns,
         } = &mut *self.0.registry.write();
 
-        // Another connection may have closed the session by now. Nobody would drop a new share partition then.
-        let Some(group) = groups
-            .get_mut(group_id)
-            .filter(|_| sessions.has_group(group_id))
-        else {
+        // Another connection may have closed the session by now. Nothing would drop a new share partition then.
+        if !sessions.has_group(group_id) {
+            return Vec::new();
+        }
+
+        let Some(group) = groups.get_mut(group_id) else {
             return Vec::new();
         };
 
@@ -451,11 +454,13 @@ impl SharePartitionManager {
         };
 
         let mut found: Vec<_> = partitions.iter().map(find).collect();
-        for (result, &(id, _)) in found
-            .iter_mut()
-            .zip(partitions)
-            .filter(|(result, _)| matches!(result, Err(NO_ROOM)))
-        {
+
+        // The share partitions that had no room try again, and may now take the room of idle ones.
+        for (result, &(id, _)) in found.iter_mut().zip(partitions) {
+            if !matches!(result, Err(NO_ROOM)) {
+                continue;
+            }
+
             let open = |log| {
                 SharePartition::open(group_id, log, settings, services, || {
                     turns.make_room(groups)
@@ -531,13 +536,13 @@ impl SharePartitionManager {
             touched.features().next().is_some() || touched.broker_configs().next().is_some();
         let topics: BTreeSet<_> = touched.topics().collect();
         let configured: BTreeSet<_> = touched.group_configs().collect();
+
         for (group_id, group) in groups {
             if concerns_all || configured.contains(&**group_id) {
                 group.settings = self.settings_of(group_id);
-                group
-                    .partitions
-                    .values()
-                    .for_each(|share| share.set_settings(group.settings));
+                for share in group.partitions.values() {
+                    share.set_settings(group.settings);
+                }
             }
 
             if !topics.is_empty() {
@@ -562,13 +567,8 @@ impl SharePartitionManager {
     /// coordinators not yet.
     pub(crate) async fn shutdown(&self) {
         let shares = self.all_partitions();
-        if timeout(
-            SHUTDOWN_WAIT_MAX,
-            join_all(shares.iter().map(|share| share.settled())),
-        )
-        .await
-        .is_err()
-        {
+        let settled = join_all(shares.iter().map(|share| share.settled()));
+        if timeout(SHUTDOWN_WAIT_MAX, settled).await.is_err() {
             tracing::info!("shutting down before the state of all share partitions is written");
         }
 

@@ -1,7 +1,7 @@
 //! The memory of requests from their decoding to their response, on a broker whose memory is limited.
 //!
 //! A partition takes a few bytes in a frame, but hundreds once it is decoded, and while its request waits for
-//! followers, a disk or the controller. So requests with many elements share a budget. Only decoding tells their
+//! followers, a disk or the controller. So requests with many elements share a budget. Only decoding reveals their
 //! number: a request that does not fit is dropped before it has any effect, waits in line as a frame, and is decoded
 //! again.
 //!
@@ -16,11 +16,12 @@ use dohle_protocol::ApiKey;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// So many bytes of a request count as one element, because its strings are copied.
+/// The number of bytes of a request that count as one element, because its strings are copied.
 const ELEMENT_BYTES: usize = 256;
-/// An element of DescribeConfigs counts as so many, because the response for a resource has dozens of settings.
+/// The number of elements that one resource of DescribeConfigs counts as: its response has dozens of settings.
 const CONFIG_RESOURCE_ELEMENTS: usize = 16;
-/// Requests of up to so many elements never wait. They take no more memory than their connection.
+/// The most elements that a request may have without ever waiting. Such requests take no more memory than their
+/// connection.
 const EXEMPT_ELEMENTS_MAX: usize = 128;
 /// A request with more than this part of a budget is large. It also waits while there is no memory for its response. Of
 /// the APIs with a budget of their own, only large requests wait: each worker handles one of the others at a time.
@@ -75,7 +76,7 @@ pub(crate) struct Admission<'a> {
     connection: &'a Connection,
     key: ApiKey,
     body_bytes: usize,
-    /// `None` while the request has reserved nothing.
+    /// The reservation. `None` while the request has reserved nothing.
     permit: Mutex<Option<OwnedSemaphorePermit>>,
 }
 
@@ -102,7 +103,7 @@ impl<'a> Admission<'a> {
         }
     }
 
-    /// Reserves the memory of a request that was decoded with so many elements in its arrays.
+    /// Reserves the memory of a request that was decoded with this number of elements in its arrays.
     ///
     /// # Errors
     /// If there is no room now. The handler must then return at once.
@@ -143,13 +144,12 @@ impl<'a> Admission<'a> {
             .permits(self.key)
             .try_acquire_many_owned(elements)
             .ok();
-        *permit = acquired.filter(|_| !self.lacks_response_memory(elements));
-
-        if permit.is_some() {
-            Ok(())
-        } else {
-            Err(MustWait { elements })
+        if acquired.is_none() || self.lacks_response_memory(elements) {
+            return Err(MustWait { elements });
         }
+
+        *permit = acquired;
+        Ok(())
     }
 
     /// Waits in line until the request is admitted.
@@ -194,7 +194,7 @@ impl<'a> Admission<'a> {
 }
 
 /// Whether another budget counts these requests while they wait. They wait for other clients, who must not be in line
-/// behind them.
+/// after them.
 fn has_own_budget(key: ApiKey) -> bool {
     matches!(
         key,

@@ -233,7 +233,7 @@ impl Meter {
     /// earlier.
     ///
     /// # Errors
-    /// When the client should fetch again.
+    /// Returns the delay after which the client should fetch again.
     pub(crate) fn admit_fetched(&self, size_bytes: impl FnOnce() -> usize) -> Result<(), Duration> {
         let Some(Quotas {
             quota_manager,

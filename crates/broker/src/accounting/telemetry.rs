@@ -16,7 +16,7 @@ use crate::accounting::metering::Meter;
 
 /// Kafka's name and version of a library that has not introduced itself.
 const UNKNOWN_SOFTWARE: &str = "unknown";
-/// The requests that are handled at a time. Each may need the memory of a codec's largest window.
+/// The number of requests that are handled at a time. Each may need the memory of a codec's largest window.
 const CONCURRENCY_MAX: usize = 2;
 
 /// The client telemetry of a broker, which does nothing without a collector. Clones share their state.
@@ -87,7 +87,7 @@ impl Telemetry {
             Some(shared) => shared
                 .service
                 .set_subscriptions(names.map(|it| (it.as_str(), image.client_metrics(it)))),
-            // That of the journal is meant to have no effect.
+            // The subscription of the journal is meant to have no effect.
             None if names.any(|name| name != JOURNAL_SUBSCRIPTION) => {
                 tracing::warn!(
                     "subscriptions to client metrics have no effect without telemetry.otlp.endpoint"

@@ -26,7 +26,7 @@ use crate::settings::sasl::SaslConfigError;
 struct Authenticator {
     /// `sasl.enabled.mechanisms`
     enabled: Vec<SaslMechanism>,
-    /// In the same order, each with its `connections.max.reauth.ms`.
+    /// The mechanisms in the order of `enabled`, each with its `connections.max.reauth.ms`.
     mechanisms: Vec<(Mechanism, Option<Duration>)>,
     users: ScramUsers,
     randomness: Arc<dyn Randomness>,
@@ -50,7 +50,7 @@ impl Authenticators {
     /// Reads the login settings of the listeners with SASL.
     ///
     /// # Errors
-    /// If nobody could log in with them.
+    /// If no client could log in with them.
     pub(crate) fn new(
         listeners: &[Listener],
         config: &ServerConfig,
@@ -117,7 +117,7 @@ impl Authenticators {
         }
     }
 
-    /// Returns `None` on a listener without SASL.
+    /// Returns the login of a connection, or `None` on a listener without SASL.
     fn login_of<'a>(&self, connection: &'a Connection) -> Option<&'a ConnectionLogin> {
         if self.0.is_empty() {
             return None;

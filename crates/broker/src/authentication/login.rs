@@ -20,20 +20,20 @@ use super::mechanisms::{Evaluation, Exchange};
 /// How a client sends its tokens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Framing {
-    /// In SaslAuthenticate requests.
+    /// Tokens are sent in SaslAuthenticate requests.
     Requests,
-    /// In frames without a header, after version 0 of SaslHandshake.
+    /// Tokens are sent in frames without a header, after version 0 of SaslHandshake.
     Raw,
 }
 
 /// A frame, as far as it matters to the login.
 #[derive(Debug)]
 pub(super) enum Input {
-    /// If the version is not supported, the client will ask again.
+    /// An ApiVersions request. If its version is not supported, the client will ask again.
     ApiVersions {
         is_supported_version: bool,
     },
-    /// The mechanism is `None` if its name is unknown.
+    /// A SaslHandshake request. The mechanism is `None` if its name is unknown.
     Handshake {
         mechanism: Option<SaslMechanism>,
         framing: Framing,
@@ -137,7 +137,7 @@ impl Login {
         }
     }
 
-    /// Takes the next frame. `enabled` are the mechanisms of the listener.
+    /// Handles the next frame. `enabled` are the mechanisms of the listener.
     pub(super) fn on_frame(
         &mut self,
         input: Input,
@@ -203,7 +203,7 @@ impl Login {
         Action::Reply(self.ending_on_failure(reply))
     }
 
-    /// Takes the result of [`Action::Evaluate`]. `session_max` is `connections.max.reauth.ms` of the mechanism, if it
+    /// Handles the result of [`Action::Evaluate`]. `session_max` is `connections.max.reauth.ms` of the mechanism, if it
     /// is set.
     pub(super) fn on_evaluation(
         &mut self,
@@ -287,7 +287,7 @@ impl Login {
         }
     }
 
-    /// Makes sure that frames which have arrived behind a failure are not served.
+    /// Makes sure that frames which have arrived after a failure are not served.
     fn ending_on_failure(&mut self, reply: Reply) -> Reply {
         if matches!(reply, Reply::Failed(_) | Reply::Close(_)) {
             *self = Self {

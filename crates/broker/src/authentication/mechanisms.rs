@@ -80,13 +80,13 @@ impl Evaluation {
 /// A mechanism that a listener has enabled.
 #[derive(Debug)]
 pub(super) enum Mechanism {
-    /// The users are in the settings.
+    /// PLAIN, whose users are in the settings.
     Plain(LoginModule),
-    /// The users are in the metadata.
+    /// SCRAM, whose users are in the metadata.
     Scram(Box<ScramMechanism>),
-    /// An issuer of tokens vouches for the users.
+    /// OAUTHBEARER: an issuer of tokens vouches for the users.
     OAuthBearer(Validator),
-    /// A KDC vouches for the users.
+    /// GSSAPI: a KDC vouches for the users.
     Gssapi(Acceptor),
 }
 
@@ -98,7 +98,7 @@ pub(super) struct ScramMechanism {
     /// any mechanism.
     own_account: Option<(String, ScramKeys)>,
     empty_passwords: EmptyPasswords,
-    /// `None` if delegation tokens are disabled.
+    /// The logins with delegation tokens. `None` if delegation tokens are disabled.
     tokens: Option<TokenLogins>,
 }
 
@@ -106,7 +106,7 @@ impl Mechanism {
     /// Reads the settings of a mechanism on a listener.
     ///
     /// # Errors
-    /// If nobody could log in with them.
+    /// If no client could log in with them.
     pub(super) fn new(
         mechanism: SaslMechanism,
         config: &ServerConfig,
@@ -329,7 +329,7 @@ impl ScramMechanism {
     }
 }
 
-/// The client gets the same message for every error.
+/// The failure for wrong credentials. The client gets the same message for every error.
 fn invalid_credentials(mechanism: &str) -> Evaluation {
     Evaluation::Failure(format!(
         "Authentication failed during authentication due to invalid credentials with SASL mechanism {mechanism}"
@@ -427,7 +427,11 @@ mod tests {
 
     impl ScramCredentials for Alice {
         fn find(&self, user: &str, hash: ScramHash) -> Option<ScramKeys> {
-            let password = self.0.filter(|_| user == "alice")?;
+            if user != "alice" {
+                return None;
+            }
+
+            let password = self.0?;
             Some(hash.keys(
                 &hash.salted_password(password, b"salt", ITERATIONS_MIN),
                 b"salt",

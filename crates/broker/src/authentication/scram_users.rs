@@ -29,7 +29,8 @@ fn keys(salt: &[u8], iterations: i32, stored_key: &[u8], server_key: &[u8]) -> S
 }
 
 impl ScramUsers {
-    /// `bootstrap_users` count until this node has metadata: controllers need each other to write the first.
+    /// Creates the view of the users. `bootstrap_users` count until this node has metadata: controllers need each other
+    /// to write the first.
     pub(crate) fn new(
         metadata: &NewestMetadata,
         cluster_id: &str,

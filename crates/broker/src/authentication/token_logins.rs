@@ -15,7 +15,8 @@ use parking_lot::Mutex;
 /// The number of tokens whose keys are kept, which takes about 4 MB.
 const KEYS_MAX: usize = 10_000;
 
-/// Java's clients count the time of a session in nanoseconds, which overflow for a token without an end.
+/// The longest session. Java's clients count the time of a session in nanoseconds, which overflow for a token without
+/// an end.
 const SESSION_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// Finds a token in the current metadata by its id.
@@ -26,7 +27,8 @@ pub(super) struct TokenLogins {
     hash: ScramHash,
     secret: SecretKey,
     clock: Arc<dyn WallClock>,
-    /// By token id. Deriving keys takes milliseconds, and all workers of a job log in with the same token.
+    /// The derived keys, by token id. Deriving keys takes milliseconds, and all workers of a job log in with the same
+    /// token.
     keys: Mutex<BTreeMap<String, ScramKeys>>,
 }
 
@@ -47,7 +49,7 @@ pub(super) struct TokenLogin {
 }
 
 impl TokenLogins {
-    /// Returns `None` if tokens are disabled.
+    /// Creates the checker, or returns `None` if tokens are disabled.
     pub(super) fn new(
         hash: ScramHash,
         config: &ServerConfig,
@@ -87,7 +89,7 @@ impl TokenLogins {
         let token = find(&token_id).ok_or(ScramError::InvalidCredentials)?;
         let left_ms = valid_until_ms(&token).saturating_sub(self.clock.now_ms());
 
-        // Clients take a lifetime of 0 for a session without an end.
+        // Clients interpret a lifetime of 0 as a session without an end.
         if left_ms <= 0 {
             tracing::info!(
                 token_id,

@@ -103,12 +103,12 @@ pub(crate) struct Access {
 pub(crate) struct Rights {
     principal: Principal,
     host: IpAddr,
-    /// Clones are compared without looking at their entries.
+    /// The ACLs. Clones are compared without looking at their entries.
     acls: Acls,
 }
 
 impl Access {
-    /// `creates_topics` says whether this node creates topics on first use.
+    /// Creates the access of one request. `creates_topics` says whether this node creates topics on first use.
     pub(crate) fn new(
         authorizer: Arc<AuditedAuthorizer>,
         image: Arc<Image>,
@@ -388,7 +388,7 @@ impl Access {
         )
     }
 
-    /// Those of `operations`, a bit field of codes, that the client may do with a resource (KIP-430).
+    /// The subset of `operations`, a bit field of codes, that the client may do with a resource (KIP-430).
     pub(crate) fn operations(&self, operations: i32, resource: ResourceType, name: &str) -> i32 {
         let is_allowed = |code: &i8| {
             operations & (1 << code) != 0

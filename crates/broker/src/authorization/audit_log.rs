@@ -12,7 +12,7 @@ use dohle_seams::{Environment, Offload, OpenMode};
 use parking_lot::Mutex;
 use serde::Serialize;
 
-/// The file is renamed when it reaches this size, and replaces the one before.
+/// The size at which the file is renamed, and replaces the previous one.
 const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// A decision that equals another one within this time is counted in its next line.
 const REPEATED_WITHIN_MS: i64 = 10_000;
@@ -38,7 +38,7 @@ struct PendingLines {
     lines: Vec<u8>,
     /// Whether a task is writing lines, and will write these, too.
     is_writing: bool,
-    /// Decisions without a line, because the disk was too slow.
+    /// The number of decisions without a line, because the disk was too slow.
     lost: u64,
     /// When each recent decision got its line, and how often it was repeated since.
     recent: HashMap<String, (i64, u64)>,

@@ -1,4 +1,5 @@
-//! Names the stored ACLs that match no client. An operator who relies on such a denial must learn that it stops nobody.
+//! Names the stored ACLs that match no client. An operator who relies on such a denial must learn that it stops no
+//! client.
 
 use dohle_quorum::DeltaSubscription;
 use dohle_security::{Acls, Cidr};

@@ -24,9 +24,9 @@ use dohle_seams::{Fault, OffloadExt};
 use futures_util::future::BoxFuture;
 
 /// The delay before a read is repeated that failed for lack of open files or memory.
-const SHORTAGE_PAUSE: Duration = Duration::from_millis(100);
+const SHORTAGE_DELAY: Duration = Duration::from_millis(100);
 /// The delay before damaged records are read again.
-const DAMAGE_PAUSE: Duration = Duration::from_secs(1);
+const DAMAGE_DELAY: Duration = Duration::from_secs(1);
 
 /// The hosted partitions of one internal topic.
 #[derive(Debug)]
@@ -236,7 +236,7 @@ impl PartitionLogs for CoordinatorLogs {
         Box::pin(async move {
             let partition = self.led_partition(led)?;
             // The records name topics that this broker knows. The next coordinator may know only those that are older
-            // than its election, and must not take the others for deleted ones.
+            // than its election, and must not mistake the others for deleted ones.
             if !self.leads_in_image(led.partition) {
                 return Err(LogAccessError::NotLeader);
             }
@@ -249,7 +249,7 @@ impl PartitionLogs for CoordinatorLogs {
             let mut batch = batch.map_err(|error| LogAccessError::Storage(error.to_string()))?;
 
             // All of a coordinator's batches in transactions are stored with the sequence 0. The log's checks must not
-            // see it, or they would take the second batch for a repetition of the first.
+            // see it, or they would mistake the second batch for a repetition of the first.
             batch.header.base_sequence = -1;
 
             let completion = AppendCompletion::new(1);
@@ -364,11 +364,11 @@ impl PartitionLogs for CoordinatorLogs {
                     Err(PartitionError::Read(ReadError::Storage { source, .. }))
                         if Fault::of(&source) == Fault::Shortage =>
                     {
-                        tokio::time::sleep(SHORTAGE_PAUSE).await;
+                        tokio::time::sleep(SHORTAGE_DELAY).await;
                     }
                     // Likewise until the records are repaired or given up, or another replica leads.
                     Err(PartitionError::Read(ReadError::Damaged(_))) => {
-                        tokio::time::sleep(DAMAGE_PAUSE).await
+                        tokio::time::sleep(DAMAGE_DELAY).await
                     }
                     other => return other.map_err(|error| access_error(&error)),
                 }

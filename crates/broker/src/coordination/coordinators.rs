@@ -40,7 +40,7 @@ pub(crate) struct Coordinators {
     pub(crate) groups: GroupCoordinator,
     pub(crate) transactions: TransactionCoordinator,
     pub(crate) shares: ShareCoordinator,
-    /// The memory that they share. `None` without a limit.
+    /// The memory that the coordinators share. `None` without a limit.
     pub(crate) budget: Option<Arc<CoordinatorBudget>>,
     replicas: Arc<ReplicaManager>,
     environment: Environment,
@@ -232,13 +232,8 @@ impl Coordinators {
         for (name, shards) in self.by_topic() {
             let is_meant = |topic: &&Arc<TopicImage>| topic.name.as_str() == name;
             for id in delta.touched.topics() {
-                let now = delta.to.topic_by_id(id);
-                if let Some(gone) = delta
-                    .from
-                    .topic_by_id(id)
-                    .filter(is_meant)
-                    .filter(|_| now.is_none())
-                {
+                let is_gone = delta.to.topic_by_id(id).is_none();
+                if is_gone && let Some(gone) = delta.from.topic_by_id(id).filter(is_meant) {
                     gone.partitions()
                         .for_each(|(index, _)| shards.resigned(index.0, None));
                 }
@@ -260,7 +255,7 @@ impl Coordinators {
         let mut truncations =
             Some(delta.new_truncations()).filter(|truncations| !truncations.is_empty())?;
 
-        // Until now, this broker has taken offsets for the former records, whatever the controller's clock says.
+        // Until now, this broker has accepted offsets for the former records, whatever the controller's clock says.
         let now_ms = self.environment.clock.now_ms();
         truncations
             .values_mut()
@@ -278,7 +273,7 @@ impl Coordinators {
         })
     }
 
-    /// Follows `image` for those of `topics` that had partitions whose logs could only be opened after the metadata
+    /// Follows `image` for the `topics` that had partitions whose logs could only be opened after the metadata
     /// change.
     pub(crate) fn follow_late(&self, node_id: BrokerId, image: &Image, topics: &BTreeSet<TopicId>) {
         for (name, shards) in self.by_topic() {

@@ -58,7 +58,7 @@ pub(crate) struct LagMonitor {
     pub(super) share_state: ShareStatePersister,
     denied_topics: DeniedTopics,
     searches: Mutex<Searches>,
-    /// Filled by [`sampling::run`].
+    /// The lag of the last hour, filled in by [`sampling::run`].
     pub(crate) history: Mutex<LagHistory>,
 }
 
@@ -467,16 +467,15 @@ fn describe_partition(
 
     // The coordinators themselves follow the truncations of a mirror.
     let end_of = |epoch| {
-        partition
-            .end_of_earlier_epoch(epoch)
-            .filter(|_| partition.mirror_epoch().is_none())
+        let end = partition.end_of_earlier_epoch(epoch)?;
+        partition.mirror_epoch().is_none().then_some(end)
     };
     result.epoch_ends = epochs
         .iter()
         .map(|epoch| end_of(LeaderEpoch(*epoch)).map_or(-1, |end| end.0))
         .collect();
 
-    // Read last, so that records which were deleted during a search do not pass for markers.
+    // Read last, so that records which were deleted during a search are not mistaken for markers.
     Ok(LagPartitionResult {
         log_start_offset: partition.reader().log_start_offset().min(end).0,
         ..result

@@ -28,7 +28,7 @@ use crate::outbound::peers::BrokerConnections;
 
 /// How long a broker may take to commit offsets or to publish a change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long it may take to tell its progress.
+/// How long a broker may take to report its progress.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// This cluster, as its mirrors see it.

@@ -32,10 +32,10 @@ use crate::outbound::peers::BrokerConnections;
 /// No attempt starts later than this after the first one. It covers the session timeout of a dead coordinator. With the
 /// default timeouts, the last attempt ends before clients give up their requests, which takes 30 s.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(15);
-/// The pause before another attempt, unless the metadata changes first. It doubles up to the maximum. A shard often
+/// The delay before another attempt, unless the metadata changes first. It doubles up to the maximum. A shard often
 /// loads within the first one.
-const RETRY_PAUSE_MIN: Duration = Duration::from_millis(2);
-const RETRY_PAUSE_MAX: Duration = Duration::from_millis(250);
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(2);
+const RETRY_DELAY_MAX: Duration = Duration::from_millis(250);
 /// How much longer than `share.coordinator.write.timeout.ms` a coordinator on another broker may take to answer.
 const RESPONSE_MARGIN: Duration = Duration::from_secs(2);
 
@@ -80,8 +80,8 @@ impl fmt::Debug for ShareStatePersister {
 }
 
 impl ShareStatePersister {
-    /// `local` is this broker's coordinator, and `published` changes whenever the coordinators have followed a metadata
-    /// change.
+    /// Creates the persister. `local` is this broker's coordinator, and `published` changes whenever the coordinators
+    /// have followed a metadata change.
     pub(crate) fn new(
         config: &ServerConfig,
         local: ShareCoordinator,
@@ -192,14 +192,14 @@ impl Shared {
         }
 
         let started = Instant::now();
-        let mut backoff = Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
+        let mut backoff = Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
         loop {
             let error = match self.attempt(remote, key, operation.clone()).await {
                 Err(error) if self.is_transient(&error, key) => error,
                 result => return result,
             };
-            let pause = backoff.next_pause();
-            if started.elapsed() + pause > RETRY_TIME_MAX {
+            let delay = backoff.next_pause();
+            if started.elapsed() + delay > RETRY_TIME_MAX {
                 tracing::warn!(share_partition = %key, code = ?error.code, %error, "gave up on a share coordinator");
                 return Err(error);
             }
@@ -208,7 +208,7 @@ impl Shared {
             published.mark_unchanged();
 
             tokio::select! {
-                () = sleep(pause) => {}
+                () = sleep(delay) => {}
                 changed = published.changed() => {
                     if changed.is_err() {
                         // The node is shutting down.

@@ -33,9 +33,9 @@ use crate::metadata::published::PublishedMetadata;
 use crate::outbound::gathered_calls::GatheredCalls;
 use crate::outbound::peers::BrokerConnections;
 
-/// The pause before markers are sent again to partitions that have not taken them.
+/// The delay before markers are sent again to partitions that have not accepted them.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// The same if a partition knows a later coordinator, which usually takes over soon.
+/// The delay before markers are sent again if a partition knows a later coordinator, which usually takes over soon.
 const FENCED_RETRY_AFTER: Duration = Duration::from_secs(1);
 /// How long a marker may wait for the in-sync replicas. Then it is sent again, perhaps to another leader.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -77,12 +77,13 @@ struct PendingMarker {
 
 type PendingMarkers = GatheredCalls<PendingMarker, WritableTxnMarkerResult>;
 
-/// The latest send of each transactional id. One of the same coordinator epoch waits for its end: after a coordinator
-/// has loaded its partition again, both have the same markers, and a late one could end the next transaction.
+/// The latest send of each transactional id. Another send of the same coordinator epoch waits for its end: after a
+/// coordinator has loaded its partition again, both have the same markers, and a late one could end the next
+/// transaction.
 #[derive(Default)]
 struct RunningSends {
     latest: BTreeMap<Arc<str>, (i32, JoinHandle<()>)>,
-    /// How many may be remembered until those that have ended are forgotten.
+    /// How many sends may be remembered before the finished ones are forgotten.
     remembered_max: usize,
 }
 
@@ -216,7 +217,7 @@ async fn write(weak: Weak<MarkerWriter>, calls: Arc<PendingMarkers>, mut markers
 }
 
 /// Whether a partition needs no further attempt. If the producer is fenced there, the transaction has ended already. A
-/// partition that knows a later coordinator has not taken the marker: usually this broker learns of that coordinator
+/// partition that knows a later coordinator has not accepted the marker: usually this broker learns of that coordinator
 /// soon, which ends the lease.
 fn is_final(error_code: i16) -> bool {
     [ErrorCode::None, ErrorCode::InvalidProducerEpoch]
@@ -283,9 +284,12 @@ async fn deliver(
     let mut markers = Vec::new();
     let mut producers = Vec::new();
     for PendingMarker { marker, lease } in calls {
-        let is_needed = lease.is_valid();
-        producers.push(is_needed.then_some(marker.producer_id));
-        markers.extend(is_needed.then_some(marker));
+        if lease.is_valid() {
+            producers.push(Some(marker.producer_id));
+            markers.push(marker);
+        } else {
+            producers.push(None);
+        }
     }
 
     let in_order = |results: Vec<WritableTxnMarkerResult>| {

@@ -33,11 +33,11 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// What a client may be told about its transaction, which depends on the version of its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ClientKind {
-    /// Adds partitions by itself, and does not know `TRANSACTION_ABORTABLE`.
+    /// The client adds partitions by itself, and does not know `TRANSACTION_ABORTABLE`.
     Old,
-    /// Adds partitions by itself.
+    /// The client adds partitions by itself.
     AddsPartitions,
-    /// Leaves it to the brokers to add partitions.
+    /// The client leaves it to the brokers to add partitions.
     WritesOnly,
 }
 
@@ -52,7 +52,7 @@ pub(crate) struct TransactionVerifier {
 }
 
 impl TransactionVerifier {
-    /// `local` is this broker's coordinator.
+    /// Creates the verifier. `local` is this broker's coordinator.
     pub(crate) fn new(
         effective: Arc<ArcSwap<ServerConfig>>,
         metadata: PublishedMetadata,

@@ -63,7 +63,11 @@ impl BrokerApis {
                     .is_none_or(|access| access.permits_on_cluster(Operation::ClusterAction))
         };
 
-        let admission = admission.filter(|_| !is_from_node());
+        let admission = if admission.is_some() && is_from_node() {
+            None
+        } else {
+            admission
+        };
         let is_metered = image.accounts().quota_table().limits_clients() && !is_from_node();
         let meter = if is_metered {
             self.0.quota_manager.meter(&image, connection, header)
@@ -151,8 +155,8 @@ impl Apis for BrokerApis {
     }
 }
 
-/// Whether only brokers send such a request. Those of Apache Kafka do not mark their headers. Fetch finds its followers
-/// by itself.
+/// Whether only brokers send such a request. The brokers of Apache Kafka do not mark their headers. Fetch finds its
+/// followers by itself.
 fn is_between_brokers(key: ApiKey, version: i16) -> bool {
     match key {
         ApiKey::AddPartitionsToTxn => version >= 4,

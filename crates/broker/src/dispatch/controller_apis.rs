@@ -292,7 +292,11 @@ async fn describe_apis(context: ControllerContext<'_>) -> Result<Outcome, Decode
         context.version,
     );
 
-    response.founding = image.founding_state().to_field().filter(|_| is_own_client);
+    response.founding = if is_own_client {
+        image.founding_state().to_field()
+    } else {
+        None
+    };
 
     // The first active controller asks the other voters which of the levels of a new cluster they support.
     if !(is_own_client && image.is_empty()) {

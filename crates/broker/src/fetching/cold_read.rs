@@ -13,7 +13,7 @@ use crate::fetching::watch::PartitionWatch;
 
 /// How long a disk that finishes no read may delay the request's partitions on other disks.
 const OTHER_DISK_WAIT_MAX: Duration = Duration::from_millis(250);
-/// A download that had no room in the cache wakes nobody.
+/// The delay before a search is repeated, because a download that had no room in the cache wakes no request.
 const DOWNLOAD_RETRY: Duration = Duration::from_millis(500);
 
 /// A request's read in one log directory.
@@ -24,8 +24,8 @@ pub(crate) struct ColdRead {
 }
 
 impl ColdRead {
-    /// `visited` are the partitions that the request looks at. `has_idle` says whether its session has more, which may
-    /// be on any disk.
+    /// Prepares a read in `directory`. `visited` are the partitions that the request looks at. `has_idle` says whether
+    /// its session has more, which may be on any disk.
     pub(crate) fn new<'a>(
         directory: &Arc<HostedDirectory>,
         fetcher: Fetcher,
@@ -35,6 +35,7 @@ impl ColdRead {
         let delays_other_disks = visited.any(|it| {
             !Arc::ptr_eq(it.directory(), directory) || (has_idle && it.has_other_directories())
         });
+
         Self {
             directory: Arc::clone(directory),
             fetcher,
@@ -56,6 +57,7 @@ impl ColdRead {
         if result.is_none() {
             *deadline = (*deadline).min(Instant::now() + OTHER_DISK_WAIT_MAX);
         }
+
         result
     }
 }
@@ -69,15 +71,16 @@ pub(crate) async fn offset_for_timestamp(
     deadline: Instant,
 ) -> Result<Option<(Offset, i64, LeaderEpoch)>, ErrorCode> {
     let watch = PartitionWatch::new(vec![Arc::clone(partition)], AwaitedEnd::HighWatermark);
+
     loop {
         let log = Arc::clone(partition);
         let search = move || {
             let _reading = log.directory().reading();
             let reader = log.reader();
-            timestamp.map_or_else(
-                || reader.max_timestamp(end),
-                |timestamp| reader.offset_for_timestamp(timestamp, end),
-            )
+            match timestamp {
+                Some(timestamp) => reader.offset_for_timestamp(timestamp, end),
+                None => reader.max_timestamp(end),
+            }
         };
 
         let found = partition
@@ -86,8 +89,8 @@ pub(crate) async fn offset_for_timestamp(
             .await;
         match found.ok_or(ErrorCode::KafkaStorageError)? {
             Err(ReadError::Remote(RemoteError::Downloading)) if Instant::now() < deadline => {
-                let _ =
-                    timeout_at(deadline.min(Instant::now() + DOWNLOAD_RETRY), watch.woken()).await;
+                let retry_at = deadline.min(Instant::now() + DOWNLOAD_RETRY);
+                let _ = timeout_at(retry_at, watch.woken()).await;
                 partition
                     .check_leadership(None)
                     .map_err(|error| error.error_code())?;

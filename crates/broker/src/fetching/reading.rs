@@ -44,7 +44,7 @@ pub(crate) struct FetchLimits {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Follower {
     pub(crate) id: BrokerId,
-    /// The epoch of its registration. `None` if the request does not contain it.
+    /// The epoch of the follower's registration. `None` if the request does not contain it.
     pub(crate) epoch: Option<BrokerEpoch>,
     /// Whether this registration is active according to the metadata, so that the broker may join the ISR.
     pub(crate) is_eligible: bool,
@@ -106,7 +106,7 @@ struct LogSnapshot {
     end: Offset,
     log_start_offset: Offset,
     leader_epoch: Option<LeaderEpoch>,
-    /// The last stable offset moves only together with it.
+    /// The high watermark. The last stable offset moves only together with it.
     high_watermark: Offset,
 }
 
@@ -116,7 +116,7 @@ struct RemainingLimits {
     bytes: usize,
     /// The number of files that may still be opened.
     files: usize,
-    /// Whether they had no records, so that one batch may exceed the limit.
+    /// Whether the previous partitions had no records, so that one batch may exceed the limit.
     is_first: bool,
 }
 
@@ -218,8 +218,10 @@ impl FetchOperation {
         } else {
             AwaitedEnd::HighWatermark
         };
+
         let mut watch =
             PartitionWatch::new(self.partitions.iter().flatten().cloned().collect(), awaited);
+
         loop {
             self.add_marked(&mut watch);
 
@@ -296,7 +298,7 @@ impl FetchOperation {
         }
     }
 
-    /// Lets the session's next requests pass over the partitions in which its client has everything.
+    /// Lets the session's next requests skip the partitions in which its client has everything.
     pub(crate) fn note_idle(&self) {
         let at_end = self
             .partitions
@@ -306,13 +308,10 @@ impl FetchOperation {
         let candidates = at_end.filter_map(|(index, partition)| Some((index, partition.as_ref()?)));
         self.context.note_idle(candidates, |partition, target| {
             let end = self.end(partition);
+
             // Whether a follower can serve the consumer changes without a mark.
-            if end.0 != target.position.offset
-                || self
-                    .nearby
-                    .iter()
-                    .any(|broker| partition.has_follower(*broker))
-            {
+            let is_nearby_follower = |broker: &BrokerId| partition.has_follower(*broker);
+            if end.0 != target.position.offset || self.nearby.iter().any(is_nearby_follower) {
                 return None;
             }
 
@@ -325,8 +324,11 @@ impl FetchOperation {
                 .read_partition(partition, target, end, remaining, Waiting::Never)
                 .ok()?;
 
-            (self.limits.follower.is_none() || !result.has_new_high_watermark)
-                .then(|| result.summary())
+            if self.limits.follower.is_some() && result.has_new_high_watermark {
+                return None;
+            }
+
+            Some(result.summary())
         });
     }
 
@@ -352,8 +354,8 @@ impl FetchOperation {
     }
 
     fn has_moved(&self) -> bool {
-        let pairs = self.partitions.iter().zip(&self.snapshots);
-        pairs.into_iter().any(|(partition, snapshot)| {
+        let mut pairs = self.partitions.iter().zip(&self.snapshots);
+        pairs.any(|(partition, snapshot)| {
             partition
                 .as_ref()
                 .is_some_and(|partition| *snapshot != Some(self.snapshot(partition)))
@@ -399,6 +401,7 @@ impl FetchOperation {
                     let _reading = directory.map(|directory| directory.reading());
                     let result =
                         self.read_partition(partition, target, snapshot.end, remaining, waiting);
+
                     let by_id = matches!(target.topic, FetchTopicKey::Id(_));
                     let failed = |error| {
                         ReadResult::failed(target.partition, error_code(&error, by_id), true)
@@ -407,6 +410,7 @@ impl FetchOperation {
                     self.snapshots[index] = Some(snapshot);
                 }
                 _ => {
+                    // The partition keeps what was read before, as far as that still fits.
                     let result = &mut self.results[index];
                     if !remaining.is_first
                         && (result.size_bytes() > remaining.bytes || remaining.files == 0)
@@ -427,12 +431,10 @@ impl FetchOperation {
         // KafkaJS discards a whole response for one error, so an outage of the bucket would hold up its local records.
         if self.readable_bytes > 0 {
             let outage = ErrorCode::ReplicaNotAvailable.code();
-            for result in self
-                .results
-                .iter_mut()
-                .filter(|it| it.head.error_code == outage && !it.is_urgent)
-            {
-                result.head.error_code = ErrorCode::None.code();
+            for result in &mut self.results {
+                if result.head.error_code == outage && !result.is_urgent {
+                    result.head.error_code = ErrorCode::None.code();
+                }
             }
         }
 
@@ -444,13 +446,12 @@ impl FetchOperation {
                 .iter()
                 .any(|result| result.has_new_high_watermark)
         {
-            self.limits.deadline = self
-                .limits
-                .deadline
-                .min(Instant::now() + follower.high_watermark_delay);
+            let latest = Instant::now() + follower.high_watermark_delay;
+            self.limits.deadline = self.limits.deadline.min(latest);
         }
     }
 
+    /// Reads one partition up to `end`, within what remains of the request's limits.
     fn read_partition(
         &self,
         partition: &Partition,
@@ -478,6 +479,7 @@ impl FetchOperation {
         }
 
         let reads_committed = self.limits.read_committed && self.limits.follower.is_none();
+
         let reader = partition.reader();
         let last_fetched =
             (position.last_fetched_epoch >= 0).then_some(LeaderEpoch(position.last_fetched_epoch));
@@ -504,7 +506,6 @@ impl FetchOperation {
         };
 
         let offset = Offset(position.offset);
-
         if let Some(last_fetched) = last_fetched {
             // Such records are from another quorum, whose node has joined this one. The follower sets them aside.
             let has_foreign_epoch =
@@ -555,17 +556,17 @@ impl FetchOperation {
         }
 
         // The client usually has all records already.
-        if offset == end
-            || self
-                .skipped_directories
-                .iter()
-                .any(|directory| Arc::ptr_eq(directory, partition.directory()))
-        {
+        if offset == end {
+            return Ok(result);
+        }
+
+        let is_its_directory = |directory| Arc::ptr_eq(directory, partition.directory());
+        if self.skipped_directories.iter().any(is_its_directory) {
             return Ok(result);
         }
 
         if remaining.files == 0 {
-            // For the next request, which the client should send at once.
+            // The records are left for the next request, which the client should send at once.
             result.is_urgent = true;
             return Ok(result);
         }
@@ -605,14 +606,14 @@ impl FetchOperation {
                 result.records = Some(slice).filter(|slice| slice.size_bytes > 0);
 
                 if self.limits.follower.is_some() {
-                    // It is raised before the append, so it must be read after the records.
+                    // The flush offset is raised before the append, so it must be read after the records.
                     result.head.flush_offset =
                         Some(reader.flush_offset().0).filter(|end| *end > offset.0);
                 }
             }
             Err(ReadError::NotInMemory) => result.is_unread = true,
             Err(ReadError::Remote(RemoteError::Downloading)) => result.is_downloading = true,
-            // The request waits as usual, or its client would ask again without a pause.
+            // The request waits as usual, or its client would ask again without any delay.
             Err(ReadError::Remote(error)) => result.head.error_code = error.error_code().code(),
             Err(error) => return Err(partition.read_error(error)),
         }
@@ -656,10 +657,12 @@ impl FetchOperation {
             Some(_) => TopicCount::ReplicationBytesOut,
             None => TopicCount::BytesOut,
         };
+
         let found = self.partitions.iter().zip(&self.results);
         let mut found = found
             .filter_map(|(partition, result)| Some((partition.as_ref()?, result)))
             .peekable();
+
         while let Some((partition, result)) = found.next() {
             // The partitions of a topic usually follow each other.
             let traffic = partition.traffic();
@@ -699,13 +702,8 @@ impl FetchOperation {
             return;
         };
 
-        for ((target, partition), result) in self
-            .context
-            .targets
-            .iter()
-            .zip(&self.partitions)
-            .zip(&self.results)
-        {
+        let targets = self.context.targets.iter().zip(&self.partitions);
+        for ((target, partition), result) in targets.zip(&self.results) {
             if let Some(partition) = partition
                 && !result.summary().is_irregular
             {
@@ -720,7 +718,6 @@ impl FetchOperation {
                     is_eligible,
                     ..FollowerFetch::new(id, followed_epoch, Offset(target.position.offset))
                 };
-
                 replicas.on_follower_fetch(partition, &fetch);
             }
         }

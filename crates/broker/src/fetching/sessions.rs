@@ -47,7 +47,7 @@ pub(crate) struct FetchPosition {
     pub(crate) offset: i64,
     /// The log start offset of a follower. -1 for consumers, or if unknown.
     pub(crate) log_start_offset: i64,
-    /// The high watermark that a follower knows; the largest number for anybody else.
+    /// The high watermark that a follower knows; the largest number for a consumer.
     pub(crate) high_watermark: i64,
     /// The first record that a follower has yet to flush for a coordinator, or -1.
     pub(crate) unflushed_offset: i64,
@@ -79,7 +79,7 @@ pub(crate) struct FetchTerms {
     pub(crate) nearby: Vec<BrokerId>,
     /// Whether every partition gets an error.
     pub(crate) is_refused: bool,
-    /// `None` if the client may read all topics.
+    /// The rights of the client. `None` if the client may read all topics.
     pub(crate) rights: Option<Rights>,
 }
 
@@ -225,7 +225,7 @@ enum FetchKind {
         places: Vec<u64>,
         /// The number of partitions in the session.
         size: usize,
-        /// Is woken by the marks of idle partitions. `None` if there are none to wait for.
+        /// The waiter that the marks of idle partitions wake. `None` if there are none to wait for.
         marks: Option<Arc<FetchWaiter>>,
     },
 }
@@ -261,9 +261,10 @@ impl SessionResponse {
 /// All sessions of a broker.
 #[derive(Debug)]
 pub(crate) struct FetchSessions {
-    /// All workers use it for every fetch, so only a session that begins, ends or changes its size writes to it.
+    /// The sessions. All workers use the cache for every fetch, so only a session that begins, ends or changes its size
+    /// writes to it.
     cache: RwLock<Cache>,
-    /// For the fetches of consumers, with or without a session.
+    /// The room in which the fetches of consumers wait, with or without a session.
     pub(crate) waiting_room: WaitingRoom,
 }
 
@@ -308,7 +309,7 @@ impl FetchSessions {
         if matches!(request.session_epoch, INITIAL_EPOCH | FINAL_EPOCH) {
             if request.session_id != NO_SESSION {
                 let closed = self.cache.write().remove(request.session_id);
-                // Without the lock, because this visits its idle partitions.
+                // The session is dropped without the lock, because that visits its idle partitions.
                 drop(closed);
             }
 
@@ -332,6 +333,7 @@ impl FetchSessions {
             .read()
             .get(request.session_id, now_ms)
             .ok_or(ErrorCode::FetchSessionIdNotFound)?;
+
         let mut locked = session.lock();
         if locked.epoch != request.session_epoch {
             return Err(ErrorCode::InvalidFetchSessionEpoch);
@@ -357,7 +359,6 @@ impl FetchSessions {
         }
 
         locked.epoch = next_epoch(locked.epoch);
-
         let epoch = locked.epoch;
         let size = locked.size();
         let marks = locked.marks();
@@ -397,6 +398,7 @@ impl FetchSessions {
                 // Dropped after the lock, because that visits their idle partitions.
                 let mut evicted = Vec::new();
                 let mut cache = self.cache.write();
+
                 let size = context.targets.len();
                 let Some(id) = cache.make_room(*privileged, size, now_ms, random_id, &mut evicted)
                 else {
@@ -478,9 +480,9 @@ impl Slot {
 #[derive(Debug)]
 struct Cache {
     slots_max: usize,
-    /// For all sessions together. Those of followers may exceed it, up to `PARTITIONS_MAX`.
+    /// The most partitions in all sessions together. The sessions of followers may exceed it, up to `PARTITIONS_MAX`.
     partitions_max: usize,
-    /// The sum of the sizes.
+    /// The sum of the sizes of all sessions.
     partitions: usize,
     sessions: BTreeMap<i32, Slot>,
 }
@@ -517,12 +519,12 @@ impl Cache {
 
     /// Whether there is room for this many additional partitions.
     fn has_room_for(&self, partitions: usize, privileged: bool) -> bool {
-        self.partitions + partitions
-            <= if privileged {
-                PARTITIONS_MAX
-            } else {
-                self.partitions_max
-            }
+        let partitions_max = if privileged {
+            PARTITIONS_MAX
+        } else {
+            self.partitions_max
+        };
+        self.partitions + partitions <= partitions_max
     }
 
     fn insert(&mut self, session: FetchSession, privileged: bool, now_ms: i64) {
@@ -530,8 +532,8 @@ impl Cache {
         let size = session.size();
         let session = Arc::new(Mutex::new(session));
         let last_used_ms = AtomicI64::new(now_ms);
-        self.partitions += size;
 
+        self.partitions += size;
         self.sessions.insert(
             id,
             Slot {
@@ -560,6 +562,7 @@ impl Cache {
         }
 
         if !self.has_room_for(size, privileged) {
+            // Only sessions that have been unused for long make room for partitions.
             let unused = self
                 .sessions
                 .extract_if(.., |_, slot| now_ms - slot.last_used_ms() > EVICTION_MS);

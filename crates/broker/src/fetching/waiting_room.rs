@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// A fetch for up to so many partitions takes less memory than its connection, and is not counted.
+/// The most partitions of a fetch that is not counted. Such a fetch takes less memory than its connection.
 const UNCOUNTED_PARTITIONS_MAX: usize = 16;
 
 /// The number of partitions that are left. The default has no limit.
@@ -23,11 +23,11 @@ impl WaitingRoom {
 
     /// Takes the room for a fetch. `None` if too little is left.
     pub(crate) fn enter(&self, partitions: usize) -> Option<WaitingPlace> {
-        let Some(left) = self
-            .0
-            .as_ref()
-            .filter(|_| partitions > UNCOUNTED_PARTITIONS_MAX)
-        else {
+        if partitions <= UNCOUNTED_PARTITIONS_MAX {
+            return Some(WaitingPlace::default());
+        }
+
+        let Some(left) = &self.0 else {
             return Some(WaitingPlace::default());
         };
 

@@ -1,4 +1,4 @@
-//! AcceptLoss (API key 10030, ours): gives up damaged records that no replica can provide, so that readers pass over
+//! AcceptLoss (API key 10030, ours): gives up damaged records that no replica can provide, so that readers skip
 //! them.
 
 use std::sync::Arc;

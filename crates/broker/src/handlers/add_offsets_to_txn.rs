@@ -40,10 +40,12 @@ pub(crate) async fn handle(
         id: request.producer_id,
         epoch: request.producer_epoch,
     };
+
     let added = coordinators
         .transactions
         .add_partitions(&request.transactional_id, producer, &partitions, false)
         .await;
+
     let error_code = for_version(
         added.err().unwrap_or(ErrorCode::None).code(),
         context.header.api_version,

@@ -35,11 +35,16 @@ impl Api for AddPartitionsToTxnRequest {
 
         let uses_id =
             access.transactional_id(Operation::Write, &self.v3_and_below_transactional_id);
-        let error_of = |topic: &AddPartitionsToTxnTopic| match uses_id {
-            false => ErrorCode::TransactionalIdAuthorizationFailed,
-            true if access.topic(Operation::Write, &topic.name) => ErrorCode::OperationNotAttempted,
-            true => ErrorCode::TopicAuthorizationFailed,
+        let error_of = |topic: &AddPartitionsToTxnTopic| {
+            if !uses_id {
+                ErrorCode::TransactionalIdAuthorizationFailed
+            } else if access.topic(Operation::Write, &topic.name) {
+                ErrorCode::OperationNotAttempted
+            } else {
+                ErrorCode::TopicAuthorizationFailed
+            }
         };
+
         let errors: Vec<ErrorCode> = self.v3_and_below_topics.iter().map(error_of).collect();
         if errors
             .iter()
@@ -115,10 +120,10 @@ pub(crate) async fn handle(
     let mut results = add(context, transaction, Sender::Client)
         .await
         .topic_results;
-    for result in results
+    let partitions = results
         .iter_mut()
-        .flat_map(|topic| &mut topic.results_by_partition)
-    {
+        .flat_map(|topic| &mut topic.results_by_partition);
+    for result in partitions {
         result.partition_error_code = for_version(result.partition_error_code, version);
     }
 
@@ -138,6 +143,7 @@ pub(crate) fn for_version(error_code: i16, version: i16) -> i16 {
     }
 }
 
+/// Adds the partitions of one transaction if all of them are valid, and returns a result for each.
 async fn add(
     context: &RequestContext<'_>,
     transaction: AddPartitionsToTxnTransaction,

@@ -36,18 +36,16 @@ pub(crate) async fn handle(
 ) -> Answer<AlterClientQuotasResponse> {
     let mut refused = Vec::new();
     for entry in std::mem::take(&mut request.entries) {
-        match limited_host(&entry) {
-            Some(host)
-                if addresses_of(host, &*context.broker.network)
-                    .await
-                    .is_empty() =>
-            {
-                let message = format!("{host} is not a valid IP or resolvable host.");
-                refused.extend(
-                    refuse(vec![entry], ErrorCode::InvalidRequest.code(), Some(message)).entries,
-                );
-            }
-            _ => request.entries.push(entry),
+        if let Some(host) = limited_host(&entry)
+            && addresses_of(host, &*context.broker.network)
+                .await
+                .is_empty()
+        {
+            let message = format!("{host} is not a valid IP or resolvable host.");
+            let refusal = refuse(vec![entry], ErrorCode::InvalidRequest.code(), Some(message));
+            refused.extend(refusal.entries);
+        } else {
+            request.entries.push(entry);
         }
     }
 

@@ -22,14 +22,17 @@ impl Api for AlterConfigsRequest {
         self.resources.retain(|resource| {
             let error =
                 authorization_error(access, resource.resource_type, &resource.resource_name);
-            refused.extend(error.map(|error| AlterConfigsResourceResponse {
+            let Some(error) = error else {
+                return true;
+            };
+
+            refused.push(AlterConfigsResourceResponse {
                 error_code: error.code(),
                 error_message: message(error),
                 resource_type: resource.resource_type,
                 resource_name: resource.resource_name.clone(),
-            }));
-
-            error.is_none()
+            });
+            false
         });
 
         Authorization::partial(move |response: &mut AlterConfigsResponse| {
@@ -99,6 +102,7 @@ pub(crate) async fn handle(
             resources: left,
             validate_only,
         };
+
         let decided: ControllerResults = match broker.forwarder.after_change(change, client).await {
             Ok(response) => response
                 .responses
@@ -120,6 +124,7 @@ pub(crate) async fn handle(
     }))
 }
 
+/// Validates a resource on this broker, before it goes to the controller.
 async fn check(
     context: &RequestContext<'_>,
     resource: &AlterConfigsResource,
@@ -159,21 +164,19 @@ fn answer(
     outcomes: Vec<Result<Step, AlterConfigError>>,
     decided: &ControllerResults,
 ) -> AlterConfigsResponse {
-    let responses = results(keys, outcomes, decided)
-        .map(
-            |((resource_type, resource_name), (error_code, error_message))| {
-                AlterConfigsResourceResponse {
-                    error_code,
-                    error_message,
-                    resource_type,
-                    resource_name,
-                }
-            },
-        )
-        .collect();
+    let responses = results(keys, outcomes, decided).map(|(resource, error)| {
+        let (resource_type, resource_name) = resource;
+        let (error_code, error_message) = error;
+        AlterConfigsResourceResponse {
+            error_code,
+            error_message,
+            resource_type,
+            resource_name,
+        }
+    });
 
     AlterConfigsResponse {
-        responses,
+        responses: responses.collect(),
         ..Default::default()
     }
 }

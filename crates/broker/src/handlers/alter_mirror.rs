@@ -11,7 +11,7 @@ use crate::authorization::api::{Api, Authorization};
 use crate::metadata::controller_change::{ErrorResponse, Forwarded, error_fields};
 use crate::request::forwarding::forward;
 
-/// The permission that changes ACLs: a mirror copies them, and makes brokers connect elsewhere.
+/// AlterMirror needs the permission that changes ACLs: a mirror copies them, and makes brokers connect elsewhere.
 impl Api for AlterMirrorRequest {
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<AlterMirrorResponse> {
         Authorization::all_or_nothing(access.cluster(Operation::Alter), || {

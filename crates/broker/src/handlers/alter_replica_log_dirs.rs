@@ -28,6 +28,7 @@ impl Api for AlterReplicaLogDirsRequest {
             partition_index,
             error_code: ErrorCode::ClusterAuthorizationFailed.code(),
         };
+
         let topics = std::mem::take(&mut self.dirs)
             .into_iter()
             .flat_map(|directory| directory.topics);
@@ -94,7 +95,6 @@ pub(crate) async fn handle(
         ..AlterReplicaLogDirsResponse::default()
     };
     let replicas = Arc::clone(&context.broker.replicas);
-
     Answer::Later(Box::pin(async move {
         if !moves.is_empty() {
             replicas.move_replicas(moves).await;

@@ -34,9 +34,11 @@ impl Api for AlterShareGroupOffsetsRequest {
 
         let error = ErrorCode::TopicAuthorizationFailed;
         let mut denied = BTreeMap::<_, Vec<_>>::new();
-        for topic in self.topics.extract_if(.., |topic| {
-            !access.topic(Operation::Read, &topic.topic_name)
-        }) {
+        let is_denied = |name: &str| !access.topic(Operation::Read, name);
+        for topic in self
+            .topics
+            .extract_if(.., |topic| is_denied(&topic.topic_name))
+        {
             denied
                 .entry(topic.topic_name)
                 .or_default()

@@ -21,7 +21,7 @@ impl Api for ApiVersionsRequest {
     }
 }
 
-/// Earlier versions omit features that may be disabled: old clients fail on a minimum level of 0.
+/// The first version that lists features which may be disabled. Old clients fail on a minimum level of 0.
 const FEATURES_FROM_LEVEL_0_FROM: i16 = 4;
 /// The first version in which clients name their software.
 const SOFTWARE_FROM: i16 = 3;
@@ -32,12 +32,8 @@ pub(crate) async fn handle(
     request: ApiVersionsRequest,
 ) -> Answer<ApiVersionsResponse> {
     let version = context.header.api_version;
-    if let Err(error) = validate(
-        &request,
-        version,
-        &context.broker.cluster_id,
-        context.broker.node_id,
-    ) {
+    let broker = context.broker;
+    if let Err(error) = validate(&request, version, &broker.cluster_id, broker.node_id) {
         return Answer::Now(ApiVersionsResponse {
             error_code: error.code(),
             ..ApiVersionsResponse::default()
@@ -56,6 +52,7 @@ pub(crate) async fn handle(
     let apis = advertised_apis().filter(|(key, _)| is_own_client || !key.is_own());
     let apis = apis.filter(|(key, _)| context.broker.telemetry.advertises(*key));
     let apis = apis.map(|(key, range)| (key, with_unstable(key, range, config)));
+
     let mut response = describe(apis, &context.image, config, version);
     hide_own_feature(&mut response, &context.image);
 
@@ -64,10 +61,10 @@ pub(crate) async fn handle(
             .finalized_features
             .retain(|feature| feature.name != features::KRAFT_VERSION);
 
-        let level = (level > 0).then_some((features::KRAFT_VERSION, level));
-        response
-            .finalized_features
-            .extend(finalized_features(level.into_iter()));
+        if level > 0 {
+            let finalized = finalized_features([(features::KRAFT_VERSION, level)].into_iter());
+            response.finalized_features.extend(finalized);
+        }
     }
 
     Answer::Now(response)
@@ -107,6 +104,7 @@ pub(crate) fn describe(
     // A quorum that was founded as a dynamic one has no record of this level.
     let lacks_record = config.static_voters.is_empty() && !features::has_upgraded_quorum(image);
     let kraft_version = lacks_record.then_some((features::KRAFT_VERSION, 1));
+
     ApiVersionsResponse {
         api_keys: apis
             .map(|(key, range)| ApiVersion {
@@ -122,7 +120,8 @@ pub(crate) fn describe(
     }
 }
 
-/// Clients and tools find exactly Kafka's features until an operator has turned on `dohle.version`.
+/// Hides Dohle's own feature, so that clients and tools find exactly Kafka's features until an operator has turned on
+/// `dohle.version`.
 pub(crate) fn hide_own_feature(response: &mut ApiVersionsResponse, image: &Image) {
     if !features::has_dohle_state(image) {
         response
@@ -146,7 +145,8 @@ fn supported_features(
     shown.map(key).collect()
 }
 
-/// The level of a feature is both its minimum and its maximum. Disabled features are not in the image.
+/// Lists the finalized features. The level of a feature is both its minimum and its maximum. Disabled features are not
+/// in the image.
 fn finalized_features<'a>(
     levels: impl Iterator<Item = (&'a str, i16)>,
 ) -> Vec<FinalizedFeatureKey> {

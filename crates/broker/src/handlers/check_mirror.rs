@@ -1,4 +1,4 @@
-//! CheckMirror (API key 10023, ours): connects to a source, and tells what stands in the way of mirroring it.
+//! CheckMirror (API key 10023, ours): connects to a source, and reports what stands in the way of mirroring it.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
 use crate::authorization::api::{Api, Authorization};
 
-/// It changes nothing, but makes the broker connect and log in wherever the client says.
+/// CheckMirror changes nothing, but makes the broker connect and log in wherever the client says.
 impl Api for CheckMirrorRequest {
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<CheckMirrorResponse> {
         Authorization::all_or_nothing(access.cluster(Operation::Alter), || CheckMirrorResponse {

@@ -1,4 +1,4 @@
-//! CheckReplicas (API key 10029, ours): has this broker verify its replicas of a topic at once. DescribeDamage tells
+//! CheckReplicas (API key 10029, ours): has this broker verify its replicas of a topic at once. DescribeDamage reports
 //! when that is done, and what it has found.
 
 use dohle_model::{Offset, PartitionIndex};

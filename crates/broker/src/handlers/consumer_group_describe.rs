@@ -30,16 +30,14 @@ impl Api for ConsumerGroupDescribeRequest {
         let access = access.clone();
 
         Authorization::partial(move |response: &mut ConsumerGroupDescribeResponse| {
-            response
-                .groups
-                .iter_mut()
-                .for_each(|group| restrict(group, &access));
-            response.groups.splice(
-                ..0,
-                denied
-                    .into_iter()
-                    .map(|id| refusal(id, ErrorCode::GroupAuthorizationFailed)),
-            );
+            for group in &mut response.groups {
+                restrict(group, &access);
+            }
+
+            let refused = denied
+                .into_iter()
+                .map(|id| refusal(id, ErrorCode::GroupAuthorizationFailed));
+            response.groups.splice(..0, refused);
         })
     }
 }
@@ -62,10 +60,11 @@ fn restrict(group: &mut DescribedGroup, access: &Access) {
         .flat_map(|it| &it.topic_partitions)
         .map(|topic| &topic.topic_name)
         .collect();
-    if !topics
+    let sees_all = topics
         .into_iter()
-        .all(|name| access.topic(Operation::Describe, name))
-    {
+        .all(|name| access.topic(Operation::Describe, name));
+
+    if !sees_all {
         *group = refusal(
             std::mem::take(&mut group.group_id),
             ErrorCode::TopicAuthorizationFailed,
@@ -100,11 +99,10 @@ pub(crate) async fn handle(
     let coordinator = context.broker.coordinators.groups.clone();
     Answer::Later(Box::pin(async move {
         let mut groups = coordinator.consumer_group_describe(request.group_ids).await;
-        for group in groups
-            .iter_mut()
-            .filter(|group| request.include_authorized_operations && group.error_code == 0)
-        {
-            group.authorized_operations = GROUP_OPERATIONS;
+        for group in &mut groups {
+            if request.include_authorized_operations && group.error_code == 0 {
+                group.authorized_operations = GROUP_OPERATIONS;
+            }
         }
 
         ConsumerGroupDescribeResponse {

@@ -17,6 +17,7 @@ use crate::authorization::api::Completion;
 use crate::metadata::controller_change::{Forwarded, if_authorized};
 use crate::request::controller_context::ControllerContext;
 
+/// Decodes and authorizes a request, and responds with the controller's decision.
 pub(crate) async fn decide<Q: Forwarded>(
     mut context: ControllerContext<'_>,
 ) -> Result<Outcome, DecodeError> {
@@ -50,6 +51,7 @@ async fn decide_request<Q: Forwarded>(
         let answer = controller
             .decide_here(request, requester, if_authorized(state.authorizer.clone()))
             .await;
+
         let metadata_offset = awaits_change.then(|| controller.image().metadata_offset());
         let responder = state
             .redirection(&listener, answer.as_ref().err())

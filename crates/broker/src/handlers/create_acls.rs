@@ -35,18 +35,19 @@ pub(crate) async fn handle(
     request: CreateAclsRequest,
 ) -> Answer<CreateAclsResponse> {
     let is_unknown = |acl: &AclCreation| {
-        [
+        let elements = [
             acl.resource_type,
             acl.resource_pattern_type,
             acl.operation,
             acl.permission_type,
-        ]
-        .contains(&UNKNOWN)
+        ];
+        elements.contains(&UNKNOWN)
     };
 
     if request.creations.iter().any(is_unknown) {
         return Answer::Malformed("an ACL contains an UNKNOWN element");
     }
+
     if context.access.is_some() {
         return forward(context, request);
     }

@@ -39,12 +39,18 @@ pub(crate) async fn handle(
         .delegation_token_secret_key()
         .map(SecretKey::new);
 
-    forward(context, request).completed(Box::new(move |response: &mut CreateDelegationTokenResponse| {
+    let check_hmac = move |response: &mut CreateDelegationTokenResponse| {
         // Otherwise the only sign of this mistake would be logins that fail.
-        if !response.hmac.is_empty() && secret.is_some_and(|it| it.hmac(&response.token_id) != response.hmac) {
-            tracing::error!("no token can log in here: the active controller has another delegation.token.secret.key");
+        if !response.hmac.is_empty()
+            && secret.is_some_and(|it| it.hmac(&response.token_id) != response.hmac)
+        {
+            tracing::error!(
+                "no token can log in here: the active controller has another delegation.token.secret.key"
+            );
         }
-    }))
+    };
+
+    forward(context, request).completed(Box::new(check_hmac))
 }
 
 impl TokenChange for CreateDelegationTokenRequest {

@@ -36,19 +36,18 @@ impl Api for CreateTopicsRequest {
         };
 
         let denied: Vec<CreatableTopic> = self.topics.extract_if(.., is_denied).collect();
+
         let access = access.clone();
         Authorization::partial(move |response: &mut CreateTopicsResponse| {
             let shows =
                 |name: &str| access.permits(Operation::DescribeConfigs, ResourceType::Topic, name);
-            for topic in response
-                .topics
-                .iter_mut()
-                .filter(|topic| topic.error_code == 0 && !shows(&topic.name))
-            {
-                topic.topic_config_error_code = ErrorCode::TopicAuthorizationFailed.code();
-                topic.num_partitions = -1;
-                topic.replication_factor = -1;
-                topic.configs = None;
+            for topic in &mut response.topics {
+                if topic.error_code == 0 && !shows(&topic.name) {
+                    topic.topic_config_error_code = ErrorCode::TopicAuthorizationFailed.code();
+                    topic.num_partitions = -1;
+                    topic.replication_factor = -1;
+                    topic.configs = None;
+                }
             }
 
             response

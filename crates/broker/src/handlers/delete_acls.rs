@@ -42,13 +42,13 @@ pub(crate) async fn handle(
             filter.operation,
             filter.permission_type,
         ];
-
         elements.contains(&UNKNOWN)
     };
 
     if request.filters.iter().any(is_unknown) {
         return Answer::Malformed("a filter contains an UNKNOWN element");
     }
+
     if context.access.is_some() {
         return forward(context, request);
     }

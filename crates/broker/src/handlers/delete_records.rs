@@ -60,6 +60,7 @@ pub(crate) async fn handle(
 ) -> Answer<DeleteRecordsResponse> {
     let deadline =
         Instant::now() + Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+
     let mut offsets = BTreeMap::new();
     for topic in request.topics {
         // Shared, because a request may have a long name with many partitions.
@@ -73,11 +74,10 @@ pub(crate) async fn handle(
     let mut deletable = Vec::new();
     for (key, offset) in offsets {
         match find(context, &key) {
-            Ok(partition) => deletable.push((
-                key,
-                partition,
-                (offset != HIGH_WATERMARK).then_some(Offset(offset)),
-            )),
+            Ok(partition) => {
+                let before = (offset != HIGH_WATERMARK).then_some(Offset(offset));
+                deletable.push((key, partition, before));
+            }
             Err(error) => {
                 answers.insert(key, DeletionResult::refused(error));
             }
@@ -106,12 +106,8 @@ fn find(
     (topic, index): &PartitionKey,
 ) -> Result<Arc<Partition>, ErrorCode> {
     let index = PartitionIndex(*index);
-    if context
-        .image
-        .topic(topic.as_str())
-        .and_then(|topic| topic.partition(index))
-        .is_none()
-    {
+    let known = context.image.topic(topic.as_str());
+    if known.and_then(|topic| topic.partition(index)).is_none() {
         return Err(ErrorCode::UnknownTopicOrPartition);
     }
 
@@ -124,18 +120,11 @@ fn find(
 
 fn respond(answers: BTreeMap<PartitionKey, DeletionResult>) -> DeleteRecordsResponse {
     let mut topics: Vec<DeleteRecordsTopicResult> = Vec::new();
-    for (
-        (topic, partition_index),
-        DeletionResult {
-            error,
-            low_watermark,
-        },
-    ) in answers
-    {
+    for ((topic, partition_index), result) in answers {
         let partition = DeleteRecordsPartitionResult {
             partition_index,
-            low_watermark,
-            error_code: error.code(),
+            low_watermark: result.low_watermark,
+            error_code: result.error.code(),
         };
 
         match topics.last_mut().filter(|last| last.name == topic.as_str()) {

@@ -19,31 +19,33 @@ impl Api for DeleteTopicsRequest {
         if access.permits_on_cluster(Operation::Delete) {
             let record =
                 |name: &str| access.record(true, Operation::Delete, ResourceType::Topic, name);
-            self.topic_names.iter().for_each(|name| record(name));
+            for name in &self.topic_names {
+                record(name);
+            }
 
             for topic in &self.topics {
-                topic
-                    .name
-                    .as_deref()
-                    .or_else(|| access.name_of(topic.topic_id))
-                    .into_iter()
-                    .for_each(record);
+                let name = topic.name.as_deref();
+                if let Some(name) = name.or_else(|| access.name_of(topic.topic_id)) {
+                    record(name);
+                }
             }
 
             return Authorization::Allowed;
         }
 
         let mut refused = Vec::new();
-        let mut passes = |name: Option<&str>, id| {
-            denial(access, name, id)
-                .map(|it| refused.push(it))
-                .is_none()
+        let mut passes = |name: Option<&str>, id| match denial(access, name, id) {
+            Some(result) => {
+                refused.push(result);
+                false
+            }
+            None => true,
         };
         self.topic_names
             .retain(|name| passes(Some(name), Uuid::ZERO));
-
         self.topics
             .retain(|topic| passes(topic.name.as_deref(), topic.topic_id));
+
         Authorization::partial(move |response: &mut DeleteTopicsResponse| {
             response.responses.extend(refused)
         })
@@ -69,7 +71,7 @@ fn denial(access: &Access, name: Option<&str>, topic_id: Uuid) -> Option<Deletab
     let may = |operation| access.permits(operation, ResourceType::Topic, known);
     if may(Operation::Describe) && !may(Operation::Delete) && !access.has_topic(known) {
         let text = "This server does not host this topic-partition.".to_owned();
-        // It also refuses one with both.
+        // The controller also refuses an entry with both.
         return topic_id
             .is_zero()
             .then(|| result(name, ErrorCode::UnknownTopicOrPartition, Some(text)));

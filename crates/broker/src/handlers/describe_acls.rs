@@ -56,14 +56,13 @@ pub(crate) fn respond(
         permission: request.permission_type,
     };
 
-    if [
+    let elements = [
         filter.resource,
         filter.pattern,
         filter.operation,
         filter.permission,
-    ]
-    .contains(&UNKNOWN)
-    {
+    ];
+    if elements.contains(&UNKNOWN) {
         return Err("the filter contains an UNKNOWN element");
     }
 
@@ -81,8 +80,8 @@ pub(crate) fn respond(
         .map(|(_, acl)| acl)
         .filter(|acl| filter.matches(acl))
         .collect();
-
     acls.sort_unstable();
+
     let resource = |acl: &Acl| (acl.resource, acl.pattern, acl.name.clone());
     let resources = acls
         .chunk_by(|a, b| resource(a) == resource(b))

@@ -26,7 +26,7 @@ use crate::records::refusals::Refusal;
 use crate::request::response::{count_field, milliseconds_field};
 use crate::state::BrokerState;
 
-/// A response names no more clients than this, whatever the request asks for.
+/// The most clients that a response names, whatever the request asks for.
 const CLIENTS_MAX: usize = 10_000;
 /// A connection counts as throttled for this time after a delay. The use of quotas is remembered no longer.
 const THROTTLED_FOR: Duration = Duration::from_secs(60);
@@ -38,7 +38,8 @@ const KINDS_OF_CLIENTS: [QuotaKind; 4] = [
     QuotaKind::ControllerMutation,
 ];
 
-/// The permission that shows the ACLs. As in DescribeClientQuotas, the limits of quotas need DescribeConfigs.
+/// DescribeClients needs the permission that shows the ACLs. As in DescribeClientQuotas, the limits of quotas need
+/// DescribeConfigs.
 impl Api for DescribeClientsRequest {
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeClientsResponse> {
         if !access.cluster(Operation::Describe) {
@@ -54,10 +55,9 @@ impl Api for DescribeClientsRequest {
         }
 
         Authorization::partial(|response: &mut DescribeClientsResponse| {
-            response
-                .throttles
-                .iter_mut()
-                .for_each(|throttle| throttle.limit = -1.0);
+            for throttle in &mut response.throttles {
+                throttle.limit = -1.0;
+            }
         })
     }
 }
@@ -100,16 +100,17 @@ fn describe(
         broker.image.load().accounts().quota_table(),
         &throttles,
     );
+
     let omitted_clients =
         i32::try_from(clients.len().saturating_sub(clients_max)).unwrap_or(i32::MAX);
 
+    // Throttled clients come first, and then those with the most traffic.
     clients.sort_by_key(|it| {
         (
             it.throttled_by.is_empty(),
             Reverse(it.received_bytes.saturating_add(it.sent_bytes)),
         )
     });
-
     clients.truncate(clients_max);
 
     DescribeClientsResponse {
@@ -159,13 +160,11 @@ fn clients(
             false,
         ));
 
+        let connected_ms = milliseconds_field(now.duration_since(connection.opened));
+        let idle_ms = milliseconds_field(now.duration_since(connection.last_active));
         client.connections += 1;
-        client.connected_ms = client
-            .connected_ms
-            .max(milliseconds_field(now.duration_since(connection.opened)));
-        client.idle_ms = client.idle_ms.min(milliseconds_field(
-            now.duration_since(connection.last_active),
-        ));
+        client.connected_ms = client.connected_ms.max(connected_ms);
+        client.idle_ms = client.idle_ms.min(idle_ms);
         client.received_bytes += count_field(connection.received_bytes);
         client.sent_bytes += count_field(connection.sent_bytes);
 
@@ -179,6 +178,7 @@ fn clients(
         .iter()
         .map(|usage| (usage.kind.key(), &usage.holder))
         .collect();
+
     let entries = clients.into_iter().map(
         |((principal, address, client_id, software, listener), (sums, is_throttled))| {
             let throttles_client = |kind: &QuotaKind| {

@@ -45,16 +45,18 @@ impl Api for DescribeConfigsRequest {
 
         let mut refused = Vec::new();
         self.resources.retain(|resource| {
-            let error = error_of(resource);
-            refused.extend(error.map(|error| DescribeConfigsResult {
+            let Some(error) = error_of(resource) else {
+                return true;
+            };
+
+            refused.push(DescribeConfigsResult {
                 error_code: error.code(),
                 error_message: message(error),
                 resource_type: resource.resource_type,
                 resource_name: resource.resource_name.clone(),
                 ..Default::default()
-            }));
-
-            error.is_none()
+            });
+            false
         });
 
         Authorization::partial(move |response: &mut DescribeConfigsResponse| {
@@ -81,8 +83,8 @@ pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outco
     const KEY: ApiKey = ApiKey::DescribeConfigs;
 
     let mut request: DescribeConfigsRequest = super::decode(context, body)?;
-    let mut refused = DescribeConfigsResponse::default();
 
+    let mut refused = DescribeConfigsResponse::default();
     match context.authorize(&mut request) {
         Authorization::Allowed => {}
         Authorization::Partial(complete) => complete(&mut refused),
@@ -92,6 +94,7 @@ pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outco
     }
 
     let delay = context.meter.throttle(&mut refused);
+
     let broker = context.broker;
     let version = context.header.api_version;
     let config = &broker.effective.load();
@@ -114,6 +117,7 @@ pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outco
     }
 
     if is_flexible {
+        // The response has no tagged fields.
         writer.unsigned_varint(0);
     }
 
@@ -146,7 +150,6 @@ fn results(
             TOPIC | BROKER | BROKER_LOGGER | CLIENT_METRICS | GROUP
         )
     };
-
     let all_are_known = request.resources.iter().all(is_known);
     let mut room = node
         .config
@@ -160,6 +163,7 @@ fn results(
             (true, None) => settings(),
             (false, _) => Err(invalid(INVALID_REQUEST.to_owned())),
         };
+
         let (described, (error, error_message)) = match described {
             Ok(described) => (described, (ErrorCode::None, String::new())),
             Err(error) => (Vec::new(), error),
@@ -220,7 +224,7 @@ impl ResponseRoom {
     }
 }
 
-/// About the memory that a setting takes in a response.
+/// Estimates the memory that a setting takes in a response.
 fn size_bytes(setting: &DescribedConfig) -> usize {
     let pair = |name: &str, value: Option<&str>| {
         size_of::<DescribeConfigsResourceResult>() + name.len() + value.map_or(0, str::len)

@@ -16,7 +16,7 @@ use crate::authorization::access::Access;
 use crate::authorization::api::{Api, Authorization};
 use crate::request::response::{count_field, milliseconds_field};
 
-/// A response has this many entries in each list. It counts the other ranges of records.
+/// The most entries in each list of a response. The response counts the other ranges of records.
 const ENTRIES_MAX: usize = 1000;
 
 /// As in DescribeLogDirs, Describe on the cluster shows the replicas of all topics.
@@ -45,6 +45,7 @@ pub(crate) async fn handle(
         .iter()
         .filter(|it| is_wanted(it.topic_partition().topic.as_str()))
         .count();
+
     let mut damage = replicas.damage();
     damage.retain(|report| is_wanted(report.topic_partition.topic.as_str()));
 
@@ -65,6 +66,7 @@ pub(crate) async fn handle(
         topic_name: it.topic.to_string(),
         partition_index: it.partition.0,
     });
+
     let mut response = DescribeDamageResponse {
         error_code: ErrorCode::None.code(),
         omitted_entries: count(damage.len().saturating_sub(ENTRIES_MAX)),
@@ -83,11 +85,10 @@ pub(crate) async fn handle(
         ..DescribeDamageResponse::default()
     };
 
-    let rebuild = context
-        .image
-        .founding()
-        .and_then(Founding::rebuild)
-        .filter(|_| request.topic_name.is_none());
+    let rebuild = match request.topic_name {
+        None => context.image.founding().and_then(Founding::rebuild),
+        Some(_) => None,
+    };
 
     let replicas = Arc::clone(replicas);
     Answer::Later(Box::pin(async move {

@@ -116,7 +116,7 @@ fn describe(
     }
 }
 
-/// The owner, the requester and the renewers.
+/// The owner, the requester and the renewers of a token.
 fn principals(token: &DelegationTokenRecord) -> impl Iterator<Item = &String> {
     [&token.owner, &token.requester]
         .into_iter()
@@ -128,6 +128,7 @@ fn described(token: &DelegationTokenRecord, secret: &SecretKey) -> DescribedDele
         let (kind, name) = principal.split_once(':').unwrap_or(("", principal));
         (kind.to_owned(), name.to_owned())
     };
+
     let (principal_type, principal_name) = parts(&token.owner);
     let (token_requester_principal_type, token_requester_principal_name) = parts(&token.requester);
 

@@ -37,6 +37,7 @@ impl Api for DescribeGroupLagRequest {
         let denied: Vec<_> = ids
             .extract_if(.., |id| !access.group(Operation::Describe, id))
             .collect();
+
         Authorization::partial(move |response: &mut DescribeGroupLagResponse| {
             response.groups.extend(
                 denied
@@ -80,7 +81,6 @@ async fn describe(
     let topics = topic_names.map(BTreeSet::from_iter);
     let mut groups = Vec::new();
     let mut results = Vec::new();
-
     match group_ids.map(BTreeSet::from_iter) {
         None => groups = coordinator.list_summaries(topics.clone()).await?,
         Some(ids) => {
@@ -104,8 +104,8 @@ async fn describe(
     let is_shown = |name: &str| {
         topics.as_ref().is_none_or(|it| it.contains(name)) && may_see(ResourceType::Topic, name)
     };
-    groups.retain(|group| may_see(ResourceType::Group, &group.group_id));
 
+    groups.retain(|group| may_see(ResourceType::Group, &group.group_id));
     for group in &mut groups {
         group.offsets.retain(|(topic, ..)| is_shown(topic));
         group.uncommitted.retain(|it| is_shown(&it.topic));
@@ -175,10 +175,10 @@ fn topic(partitions: &[PartitionProgress], include_partitions: bool) -> GroupLag
         partition_index: it.partition,
         committed_offset: it.offset().unwrap_or(-1),
         // From this, the client counts what the group has missed.
-        log_start_offset: it
-            .lag
-            .filter(|_| it.deleted_unread() > 0)
-            .map_or(-1, |lag| lag.log_start_offset),
+        log_start_offset: match it.lag {
+            Some(lag) if it.deleted_unread() > 0 => lag.log_start_offset,
+            _ => -1,
+        },
         end_offset: it.lag.map_or(-1, |lag| lag.high_watermark),
         last_stable_offset: it.lag.map_or(-1, |lag| lag.last_stable_offset),
         lag: it.records().unwrap_or(-1),

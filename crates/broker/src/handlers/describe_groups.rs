@@ -24,16 +24,14 @@ impl Api for DescribeGroupsRequest {
         let access = access.clone();
 
         Authorization::partial(move |response: &mut DescribeGroupsResponse| {
-            for group in response
-                .groups
-                .iter_mut()
-                .filter(|group| group.authorized_operations != i32::MIN)
-            {
-                group.authorized_operations = access.operations(
-                    group.authorized_operations,
-                    ResourceType::Group,
-                    &group.group_id,
-                );
+            for group in &mut response.groups {
+                if group.authorized_operations != i32::MIN {
+                    group.authorized_operations = access.operations(
+                        group.authorized_operations,
+                        ResourceType::Group,
+                        &group.group_id,
+                    );
+                }
             }
 
             response
@@ -61,12 +59,10 @@ pub(crate) async fn handle(
         let mut response = groups.describe_groups(&info, request).await;
 
         if include_operations {
-            for group in response
-                .groups
-                .iter_mut()
-                .filter(|group| group.error_code == 0)
-            {
-                group.authorized_operations = GROUP_OPERATIONS;
+            for group in &mut response.groups {
+                if group.error_code == 0 {
+                    group.authorized_operations = GROUP_OPERATIONS;
+                }
             }
         }
 

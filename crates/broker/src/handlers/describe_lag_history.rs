@@ -15,17 +15,15 @@ use crate::authorization::api::{Api, Authorization};
 use crate::coordination::lag::history::LagPoint;
 use crate::request::response::milliseconds_field;
 
-/// A request without a group gets so many of those that were furthest behind.
+/// The number of groups in the response to a request without a group. It names the ones that had the highest lag.
 const GROUPS_MAX: usize = 8;
 
 /// A history is a sum over topics, so it needs Describe on the group and on all of them. The handler leaves out the
 /// others.
 impl Api for DescribeLagHistoryRequest {
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeLagHistoryResponse> {
-        if self
-            .group_id
-            .as_ref()
-            .is_some_and(|id| !access.group(Operation::Describe, id))
+        if let Some(id) = &self.group_id
+            && !access.group(Operation::Describe, id)
         {
             let error_code = ErrorCode::GroupAuthorizationFailed.code();
             return Authorization::Denied(DescribeLagHistoryResponse {
@@ -62,18 +60,16 @@ pub(crate) async fn handle(
         .collect();
 
     groups.sort_by_cached_key(|(id, _)| {
-        Reverse(
-            history
-                .points(id, now)
-                .filter_map(|(_, point)| point.time())
-                .max(),
-        )
+        let lags = history
+            .points(id, now)
+            .filter_map(|(_, point)| point.time());
+        Reverse(lags.max())
     });
 
     let visible = groups.into_iter().filter_map(|(id, mut topics)| {
-        (may_see(ResourceType::Group, id)
-            && topics.all(|topic| may_see(ResourceType::Topic, topic)))
-        .then_some(id)
+        let is_visible = may_see(ResourceType::Group, id)
+            && topics.all(|topic| may_see(ResourceType::Topic, topic));
+        is_visible.then_some(id)
     });
 
     let sample = |(age, point): (_, LagPoint)| LagSample {

@@ -62,7 +62,8 @@ pub(crate) async fn handle(
     }))
 }
 
-/// Only Dohle's own client asks for the fields about the room, so that no other one meets unknown tags.
+/// Describes one directory. Only Dohle's own client asks for the fields about the room, so that no other client gets
+/// unknown tags.
 fn result(
     directory: DirectoryDescription,
     wanted: &RequestedPartitions,
@@ -118,9 +119,8 @@ fn topics(
     {
         let name = topic_partition.topic.as_str();
         let has_partition = |indexes: &BTreeSet<_>| indexes.contains(&topic_partition.partition);
-        if wanted
-            .as_ref()
-            .is_some_and(|wanted| !wanted.get(name).is_some_and(has_partition))
+        if let Some(wanted) = wanted
+            && !wanted.get(name).is_some_and(has_partition)
         {
             continue;
         }
@@ -144,7 +144,7 @@ fn topics(
     topics
 }
 
-/// A file system may be larger than the maximum in the protocol.
+/// Converts a size, because a file system may be larger than the maximum in the protocol.
 fn bytes(count: u64) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }

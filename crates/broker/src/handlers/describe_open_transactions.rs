@@ -11,7 +11,7 @@ use crate::authorization::access::Access;
 use crate::authorization::api::{Api, Authorization};
 use crate::metadata::internal_topics::TRANSACTION_STATE;
 
-/// Limits the response, whatever the client asks for.
+/// The most transactions in a response, whatever the client asks for.
 const TRANSACTIONS_MAX: usize = 1000;
 
 /// The permissions are those of DescribeTransactions. The handler applies them to a list, because hidden transactions
@@ -41,21 +41,17 @@ pub(crate) async fn handle(
     let access = context.access.clone();
 
     // Otherwise all brokers would report no transaction, although it may be open.
-    if let (Some(id), Some(topic)) = (
-        &request.transactional_id,
-        context.image.topic(TRANSACTION_STATE),
-    ) && topic
-        .partition(PartitionIndex(coordinator.partition_for(id)))
-        .is_some_and(|it| it.leader.is_none())
+    if let Some(id) = &request.transactional_id
+        && let Some(topic) = context.image.topic(TRANSACTION_STATE)
+        && let Some(partition) = topic.partition(PartitionIndex(coordinator.partition_for(id)))
+        && partition.leader.is_none()
     {
         return Answer::Now(refusal(ErrorCode::CoordinatorNotAvailable));
     }
 
     Answer::Later(Box::pin(async move {
-        let mut transactions = match coordinator
-            .open_transactions(request.transactional_id.as_deref())
-            .await
-        {
+        let open = coordinator.open_transactions(request.transactional_id.as_deref());
+        let mut transactions = match open.await {
             Ok(transactions) => transactions,
             Err(error) => return refusal(error),
         };
@@ -68,12 +64,9 @@ pub(crate) async fn handle(
         transactions.retain(|open| shows(ResourceType::TransactionalId, &open.transactional_id));
 
         let open_count = i32::try_from(transactions.len()).unwrap_or(i32::MAX);
+        let requested_max = usize::try_from(request.transactions_max).unwrap_or(0);
         transactions.sort_by_key(|open| open.start_time_ms);
-        transactions.truncate(
-            usize::try_from(request.transactions_max)
-                .unwrap_or(0)
-                .min(TRANSACTIONS_MAX),
-        );
+        transactions.truncate(requested_max.min(TRANSACTIONS_MAX));
 
         for open in &mut transactions {
             open.topics

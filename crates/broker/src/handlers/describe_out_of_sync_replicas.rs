@@ -17,7 +17,7 @@ use crate::authorization::access::Access;
 use crate::authorization::api::{Api, Authorization};
 use crate::request::response::milliseconds_field;
 
-/// A response names this many replicas, and counts the others.
+/// The most replicas that a response names. It counts the others.
 const REPLICAS_MAX: usize = 10_000;
 
 /// As in Metadata, the replicas of a topic need Describe on it.
@@ -42,10 +42,8 @@ pub(crate) async fn handle(
     let image = Arc::clone(&context.image);
     let access = context.access.clone();
 
-    if request
-        .topic_name
-        .as_ref()
-        .is_some_and(|name| image.topic(name).is_none())
+    if let Some(name) = &request.topic_name
+        && image.topic(name).is_none()
     {
         return Answer::Now(failure(ErrorCode::UnknownTopicOrPartition));
     }
@@ -65,13 +63,12 @@ pub(crate) async fn handle(
         let shows_details = access
             .as_ref()
             .is_none_or(|it| it.permits_on_cluster(Operation::Describe));
+
         let mut response = DescribeOutOfSyncReplicasResponse::default();
         for topic in image.topics() {
             let name = topic.name.as_str();
-            if request
-                .topic_name
-                .as_ref()
-                .is_some_and(|wanted| wanted != name)
+            if let Some(wanted) = &request.topic_name
+                && wanted != name
             {
                 continue;
             }
@@ -82,7 +79,9 @@ pub(crate) async fn handle(
             }
 
             for mut replica in found {
-                replica.detail = replica.detail.filter(|_| shows_details);
+                if !shows_details {
+                    replica.detail = None;
+                }
 
                 if response.replicas.len() < REPLICAS_MAX {
                     response.replicas.push(entry(name, replica));

@@ -24,7 +24,7 @@ use crate::state::BrokerState;
 /// How long a controller may take to accept a connection and a login. `dohle status` waits for 5 s.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 
-/// The permission that DescribeQuorum needs.
+/// DescribePrograms needs the permission that DescribeQuorum needs.
 impl Api for DescribeProgramsRequest {
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeProgramsResponse> {
         Authorization::all_or_nothing(access.cluster(Operation::Describe), || {
@@ -113,23 +113,22 @@ async fn examine(broker: &BrokerState, controller: &ControllerImage) -> Controll
     }
 }
 
-/// The address in `controller.quorum.voters` comes first, because a controller may register a host that only it can
-/// resolve.
+/// Finds the address of a controller. The one in `controller.quorum.voters` comes first, because a controller may
+/// register a host that only it can resolve.
 fn address<'a>(broker: &'a BrokerState, controller: &'a ControllerImage) -> Option<(&'a str, u16)> {
     let configured = broker
         .static_config
         .static_voters
         .iter()
         .find(|(id, ..)| *id == controller.id);
+    if let Some((_, host, port)) = configured {
+        return Some((host.as_str(), *port));
+    }
 
-    configured
-        .map(|(_, host, port)| (host.as_str(), *port))
-        .or_else(|| {
-            let listener = broker.static_config.controller_listener_names.first()?;
-            let endpoint = controller
-                .endpoints
-                .iter()
-                .find(|it| it.name.eq_ignore_ascii_case(listener))?;
-            (!endpoint.host.is_empty()).then_some((endpoint.host.as_str(), endpoint.port))
-        })
+    let listener = broker.static_config.controller_listener_names.first()?;
+    let endpoint = controller
+        .endpoints
+        .iter()
+        .find(|it| it.name.eq_ignore_ascii_case(listener))?;
+    (!endpoint.host.is_empty()).then_some((endpoint.host.as_str(), endpoint.port))
 }

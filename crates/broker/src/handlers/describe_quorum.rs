@@ -70,6 +70,7 @@ pub(crate) fn respond(
     if request.topics.is_empty() {
         return DescribeQuorumResponse::default();
     }
+
     if !asks_for_the_quorum(&request.topics) {
         return unknown_partitions(&request.topics);
     }

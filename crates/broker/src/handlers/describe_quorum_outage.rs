@@ -11,7 +11,7 @@ use crate::authorization::access::Access;
 use crate::authorization::api::{Api, Authorization};
 use crate::request::controller_context::{ControllerContext, NO_REDIRECTION};
 
-/// The permission that DescribeQuorum needs.
+/// DescribeQuorumOutage needs the permission that DescribeQuorum needs.
 impl Api for DescribeQuorumOutageRequest {
     fn authorize(
         &mut self,
@@ -34,15 +34,13 @@ pub(crate) async fn handle(
     Answer::Later(Box::pin(context.broker.outages.clone().describe()))
 }
 
+/// Handles the request on the listener of a controller.
 pub(crate) async fn at_controller(context: ControllerContext<'_>) -> Result<Outcome, DecodeError> {
     if let Err(denial) = context.decode_authorized::<DescribeQuorumOutageRequest>()? {
         return Ok(denial);
     }
 
     let outages = context.state.outages.clone();
-    Ok(context
-        .answer(Box::pin(async move {
-            (outages.describe().await, NO_REDIRECTION)
-        }))
-        .await)
+    let response = async move { (outages.describe().await, NO_REDIRECTION) };
+    Ok(context.answer(Box::pin(response)).await)
 }

@@ -18,17 +18,16 @@ use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
 use crate::authorization::api::{Api, Authorization};
 
-/// The number of groups in the response to a request for all. Those that have rebalanced last come first.
+/// The number of groups in the response to a request for all. The groups that have rebalanced last come first.
 const GROUPS_MAX: usize = 100;
 
 impl Api for DescribeRebalancesRequest {
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<DescribeRebalancesResponse> {
         let is_denied = |id: &mut String| !access.group(Operation::Describe, id);
-        let denied: Vec<_> = self
-            .group_ids
-            .as_mut()
-            .map(|ids| ids.extract_if(.., is_denied).collect())
-            .unwrap_or_default();
+        let denied: Vec<_> = match &mut self.group_ids {
+            Some(ids) => ids.extract_if(.., is_denied).collect(),
+            None => Vec::new(),
+        };
 
         let access = access.clone();
         Authorization::partial(move |response: &mut DescribeRebalancesResponse| {

@@ -22,7 +22,7 @@ use crate::metrics::remote_storage::{RemoteSum, backups, uses_bucket};
 use crate::request::response::milliseconds_field;
 use crate::state::BrokerState;
 
-/// A response has this many entries, and counts the others.
+/// The most entries in a response. It counts the others.
 const ENTRIES_MAX: usize = 10_000;
 /// The partition index of a whole topic.
 const ALL_PARTITIONS: i32 = -1;
@@ -52,10 +52,8 @@ pub(crate) async fn handle(
     let access = context.access.clone();
     let broker = &context.broker;
 
-    if request
-        .topic_name
-        .as_ref()
-        .is_some_and(|name| image.topic(name).is_none())
+    if let Some(name) = &request.topic_name
+        && image.topic(name).is_none()
     {
         return Answer::Now(failure(ErrorCode::UnknownTopicOrPartition));
     }
@@ -105,9 +103,8 @@ pub(crate) async fn handle(
             i32::try_from(entries.len().saturating_sub(ENTRIES_MAX)).unwrap_or(i32::MAX);
         entries.truncate(ENTRIES_MAX);
 
-        if access
-            .as_ref()
-            .is_some_and(|it| !it.permits_on_cluster(Operation::Describe))
+        if let Some(access) = &access
+            && !access.permits_on_cluster(Operation::Describe)
         {
             response.bucket = None;
 
@@ -204,14 +201,15 @@ fn entry(
 ) -> RemoteEntry {
     let (topic_name, partition_index) = key;
     let mut sum = RemoteSum::default();
-    replicas
-        .iter()
-        .for_each(|status| sum.add(status, copy_max_age));
+    for status in replicas {
+        sum.add(status, copy_max_age);
+    }
 
     // A replica that waits for the bucket before it leads does not know its offsets yet.
     let leader = replicas
         .first()
         .filter(|it| partition_index != ALL_PARTITIONS && it.partition.leader_epoch().is_some());
+
     RemoteEntry {
         topic_name,
         partition_index,

@@ -12,7 +12,8 @@ use crate::authorization::access::Access;
 use crate::authorization::api::{Api, Authorization};
 use crate::metrics::share_groups;
 
-/// The permission that shows all groups in ListGroups, and all partitions in DescribeLogDirs.
+/// DescribeShareGroupHealth needs the permission that shows all groups in ListGroups, and all partitions in
+/// DescribeLogDirs.
 impl Api for DescribeShareGroupHealthRequest {
     fn authorize(
         &mut self,

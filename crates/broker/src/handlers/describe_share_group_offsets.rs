@@ -25,7 +25,7 @@ use crate::request::repeats::Mentions;
 /// What a client may not see of one entry of its request.
 enum Denial {
     Group(String),
-    /// These of the topics that the entry names.
+    /// The denied topics among those that the entry names.
     Topics(Vec<RequestedTopic>),
     /// The entry asks for all topics, so the response shows which have to be left out.
     Undecided,

@@ -13,7 +13,7 @@ use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
 use crate::authorization::api::{Api, Authorization};
 
-/// The permission that DescribeLogDirs needs, which shows the names of all topics, too.
+/// DescribeStrayPartitions needs the permission that DescribeLogDirs needs, which shows the names of all topics, too.
 impl Api for DescribeStrayPartitionsRequest {
     fn authorize(
         &mut self,

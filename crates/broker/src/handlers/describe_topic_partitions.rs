@@ -41,27 +41,22 @@ pub(crate) async fn handle(
     }
 
     // The cursor names a topic that was not requested, or an invalid partition.
-    if request
-        .cursor
-        .as_ref()
-        .is_some_and(|at| at.partition_index < 0 || !(all || is_named(&at.topic_name)))
+    if let Some(at) = &request.cursor
+        && (at.partition_index < 0 || !(all || is_named(&at.topic_name)))
     {
         return Answer::Now(refuse(request.topics, ErrorCode::InvalidRequest));
     }
 
-    let (first_topic, first_index) = request.cursor.map_or_else(Default::default, |cursor| {
-        (cursor.topic_name, cursor.partition_index)
-    });
+    let (first_topic, first_index) = match request.cursor {
+        Some(cursor) => (cursor.topic_name, cursor.partition_index),
+        None => (String::new(), 0),
+    };
 
-    let limit = request
-        .response_partition_limit
-        .min(
-            context
-                .broker
-                .static_config
-                .max_request_partition_size_limit,
-        )
-        .max(1);
+    let broker_limit = context
+        .broker
+        .static_config
+        .max_request_partition_size_limit;
+    let limit = request.response_partition_limit.min(broker_limit).max(1);
 
     let names = if all {
         names_for_page(context.image.topics_from(&first_topic), limit)
@@ -126,7 +121,8 @@ pub(crate) async fn handle(
     Answer::Now(response)
 }
 
-/// The first of `topics`: enough for a page of `limit` partitions and its cursor, wherever in the first one it begins.
+/// Returns the names of the first `topics`: enough for a page of `limit` partitions and its cursor, wherever in the
+/// first topic the page begins.
 fn names_for_page<'a>(
     topics: impl Iterator<Item = &'a Arc<TopicImage>>,
     limit: i32,
@@ -208,7 +204,6 @@ fn authorize_topics(
     access: &Access,
 ) -> Authorization<DescribeTopicPartitionsResponse> {
     let mut denied = Vec::new();
-
     if request.topics.is_empty() {
         let first = request
             .cursor
@@ -220,10 +215,8 @@ fn authorize_topics(
         );
 
         // The topic of the cursor may be gone, or hidden by now.
-        if let Some(cursor) = request
-            .cursor
-            .as_mut()
-            .filter(|cursor| !names.contains(&cursor.topic_name))
+        if let Some(cursor) = &mut request.cursor
+            && !names.contains(&cursor.topic_name)
         {
             let Some(next) = names.first() else {
                 return Authorization::Denied(DescribeTopicPartitionsResponse::default());
@@ -251,7 +244,6 @@ fn authorize_topics(
             topic_authorized_operations: i32::MIN,
             ..failed(ErrorCode::TopicAuthorizationFailed, topic.name)
         });
-
     let refused: Vec<_> = refused.collect();
 
     if request.topics.is_empty() {

@@ -22,6 +22,7 @@ impl Api for DescribeTransactionsRequest {
     ) -> Authorization<DescribeTransactionsResponse> {
         let is_denied = |id: &mut String| !access.transactional_id(Operation::Describe, id);
         let denied: Vec<String> = self.transactional_ids.extract_if(.., is_denied).collect();
+
         let access = access.clone();
         Authorization::partial(move |response: &mut DescribeTransactionsResponse| {
             for state in &mut response.transaction_states {

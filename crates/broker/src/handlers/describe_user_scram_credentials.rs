@@ -50,9 +50,11 @@ pub(crate) async fn handle(
     let accounts = context.image.accounts();
     let mut users: BTreeMap<String, usize> = BTreeMap::new();
     match request.users.filter(|users| !users.is_empty()) {
-        Some(asked) => asked
-            .into_iter()
-            .for_each(|user| *users.entry(user.name).or_default() += 1),
+        Some(asked) => {
+            for user in asked {
+                *users.entry(user.name).or_default() += 1;
+            }
+        }
         None => users.extend(
             accounts
                 .credentials()
@@ -66,6 +68,7 @@ pub(crate) async fn handle(
             Some(CredentialInfo { mechanism: hash.code(), iterations })
         });
         let credential_infos: Vec<CredentialInfo> = known.collect();
+
         let (error, message) = if times > 1 {
             let message =
                 format!("Cannot describe SCRAM credentials for the same user twice in a single request: {user}");

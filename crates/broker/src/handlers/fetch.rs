@@ -37,7 +37,7 @@ const TOPIC_IDS_FROM: i16 = 13;
 const READS_FOLLOWERS_FROM: i16 = 11;
 const REPLICA_STATE_FROM: i16 = 15;
 const LEADER_HINTS_FROM: i16 = 16;
-/// Clients that use earlier versions do not know KAFKA_STORAGE_ERROR and would give up.
+/// The first version with KAFKA_STORAGE_ERROR. Clients that use earlier versions do not know it and would give up.
 const STORAGE_ERROR_FROM: i16 = 6;
 /// How long a follower's fetch waits for records once the high watermark has moved. A response for the high watermark
 /// alone would double the requests of followers under steady traffic. Kafka lets it wait for all of
@@ -69,6 +69,7 @@ pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outco
     }
 
     let mut limits = limits(context, &request);
+
     // A denied follower must not move the high watermark.
     let is_follower = limits.follower.is_some();
     let is_denied = is_follower
@@ -76,7 +77,6 @@ pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outco
             .access
             .as_ref()
             .is_some_and(|access| !access.cluster(Operation::ClusterAction));
-
     if is_denied {
         limits.follower = None;
     }
@@ -97,7 +97,11 @@ pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outco
     };
 
     // A follower needs no right to read.
-    let access = context.access.as_ref().filter(|_| !is_follower);
+    let access = if is_follower {
+        None
+    } else {
+        context.access.as_ref()
+    };
     let terms = FetchTerms {
         follower: limits
             .follower
@@ -110,10 +114,8 @@ pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outco
     };
 
     let session = session_request(request, pending.version, terms);
-    let fetch = match broker
-        .fetch_sessions
-        .begin(session, broker.environment.clock.now_ms())
-    {
+    let now_ms = broker.environment.clock.now_ms();
+    let fetch = match broker.fetch_sessions.begin(session, now_ms) {
         Ok(fetch) => fetch,
         Err(error) => return Ok(Outcome::Now(pending.refuse(error))),
     };
@@ -128,6 +130,7 @@ pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outco
     let throttle =
         (limits.follower.is_some() && throttle.is_limited()).then(|| Arc::clone(throttle));
     let mut operation = FetchOperation::start(fetch, partitions, limits, nearby, throttle);
+
     operation.note_follower(&broker.replicas);
     operation.allow_for_downloads(|| broker.effective.load().remote_log().fetch_max_wait);
 
@@ -135,15 +138,16 @@ pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outco
         return Ok(Outcome::Now(pending.respond(&mut operation)));
     }
 
+    // The request has to wait. Only the fetches of consumers count against the room for that.
     let counted = if operation.limits.follower.is_some() {
         0
     } else {
         operation.context.size()
     };
+
     let Some(place) = broker.fetch_sessions.waiting_room.enter(counted) else {
-        return Ok(Outcome::Later(Box::pin(respond_without_watching(
-            pending, operation,
-        ))));
+        let response = respond_without_watching(pending, operation);
+        return Ok(Outcome::Later(Box::pin(response)));
     };
 
     Ok(Outcome::Later(Box::pin(async move {
@@ -167,12 +171,12 @@ async fn respond_without_watching(
 ) -> Response {
     operation.load().await;
 
-    let until = (!operation.is_ready()).then(|| {
-        operation
-            .limits
-            .deadline
-            .min(Instant::now() + NO_ROOM_DELAY)
-    });
+    let until = if operation.is_ready() {
+        None
+    } else {
+        let latest = Instant::now() + NO_ROOM_DELAY;
+        Some(operation.limits.deadline.min(latest))
+    };
 
     let response = pending.respond(&mut operation);
     drop(operation);
@@ -184,6 +188,7 @@ async fn respond_without_watching(
     response
 }
 
+/// Derives the limits of a request from its fields and from the broker's settings.
 fn limits(context: &RequestContext<'_>, request: &FetchRequest) -> FetchLimits {
     let replica_id = if context.header.api_version >= REPLICA_STATE_FROM {
         request.replica_state.replica_id
@@ -192,11 +197,8 @@ fn limits(context: &RequestContext<'_>, request: &FetchRequest) -> FetchLimits {
     };
 
     let bytes = |count: i32| usize::try_from(count).unwrap_or(0);
-    let max_bytes = bytes(
-        request
-            .max_bytes
-            .min(context.broker.static_config.fetch_max_bytes),
-    );
+    let broker_max_bytes = context.broker.static_config.fetch_max_bytes;
+    let max_bytes = bytes(request.max_bytes.min(broker_max_bytes));
 
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     FetchLimits {
@@ -264,14 +266,8 @@ fn session_request(request: FetchRequest, version: i16, terms: FetchTerms) -> Se
         }
     };
 
-    let mut targets = Vec::with_capacity(
-        request
-            .topics
-            .iter()
-            .map(|topic| topic.partitions.len())
-            .sum(),
-    );
-
+    let counts = request.topics.iter().map(|topic| topic.partitions.len());
+    let mut targets = Vec::with_capacity(counts.sum());
     for topic in request.topics {
         let key = key(topic.topic, topic.topic_id);
         targets.extend(topic.partitions.into_iter().map(|asked| FetchTarget {
@@ -290,6 +286,7 @@ fn session_request(request: FetchRequest, version: i16, terms: FetchTerms) -> Se
     }
 
     let targets = without_duplicates(targets);
+
     let mut forgotten = Vec::new();
     for topic in request.forgotten_topics_data {
         let key = key(topic.topic, topic.topic_id);
@@ -384,11 +381,10 @@ fn find_partitions(
         };
 
         let has_valid_limit = has_valid_limit && position.max_bytes >= 0;
-        found.push(partition.and_then(|partition| {
-            has_valid_limit
-                .then_some(partition)
-                .ok_or(ErrorCode::UnknownServerError)
-        }));
+        found.push(match partition {
+            Ok(_) if !has_valid_limit => Err(ErrorCode::UnknownServerError),
+            partition => partition,
+        });
     }
 
     found
@@ -423,10 +419,9 @@ impl PendingResponse {
     /// time.
     fn encoder(&self, delay: Duration) -> (FetchEncoder, Duration) {
         let delay = delay.max(self.meter.delay_for_time());
-        (
-            FetchEncoder::new(self.version).with_throttle_time_ms(throttle_time_ms(delay)),
-            delay,
-        )
+        let encoder =
+            FetchEncoder::new(self.version).with_throttle_time_ms(throttle_time_ms(delay));
+        (encoder, delay)
     }
 
     /// A response without partitions.
@@ -479,20 +474,18 @@ impl PendingResponse {
         Response::from_writer(writer).with_throttle(delay)
     }
 
+    /// Encodes the response with what `operation` has read, and updates the session and the metrics.
     fn respond(&self, operation: &mut FetchOperation) -> Response {
         let records_bytes =
             |results: &[ReadResult]| results.iter().map(ReadResult::size_bytes).sum::<usize>();
 
         // This must happen before the session records changes that the client would not receive.
-        if let Err(delay) = self
+        let admitted = self
             .meter
-            .admit_fetched(|| records_bytes(&operation.results))
-        {
-            return self.empty(
-                ErrorCode::None,
-                operation.context.existing_session_id(),
-                delay,
-            );
+            .admit_fetched(|| records_bytes(&operation.results));
+        if let Err(delay) = admitted {
+            let session_id = operation.context.existing_session_id();
+            return self.empty(ErrorCode::None, session_id, delay);
         }
 
         operation.count_throttled();
@@ -519,7 +512,9 @@ impl PendingResponse {
             }
         }
 
+        // The session decides which partitions the response includes.
         let found: Vec<ReadSummary> = operation.results.iter().map(ReadResult::summary).collect();
+
         let environment = &self.broker.environment;
         let random_id =
             || 1 + i32::try_from(environment.randomness.below(i32::MAX as u64 - 1)).unwrap_or(0);
@@ -534,6 +529,7 @@ impl PendingResponse {
 
         let targets: Vec<&FetchTarget> = answer.filter(&operation.context.targets).collect();
         let mut results = answer.filter(&operation.results);
+
         let (encoder, delay) = self.encoder(Duration::ZERO);
         let mut builder = ResponseBuilder::from_writer(response_writer(
             ApiKey::Fetch,

@@ -16,7 +16,7 @@ use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
 use crate::authorization::api::{Api, Authorization};
 
-/// The follower fetches none of its other partitions meanwhile.
+/// How long a request waits for a stalled disk. The follower fetches none of its other partitions meanwhile.
 const DISK_PATIENCE: Duration = Duration::from_secs(1);
 
 impl Api for FetchLogStateRequest {
@@ -40,10 +40,11 @@ pub(crate) async fn handle(
 
     let remote_logs = context.broker.remote_logs.clone();
     Answer::Later(Box::pin(async move {
-        let skipped = remote_logs
-            .as_ref()
-            .filter(|_| request.skips_uploaded)
-            .and_then(|it| it.uploaded_end(&partition));
+        let skipped = match &remote_logs {
+            Some(remote_logs) if request.skips_uploaded => remote_logs.uploaded_end(&partition),
+            _ => None,
+        };
+
         let leader = Arc::clone(&partition);
         let epoch = LeaderEpoch(request.current_leader_epoch);
         let read = move || {

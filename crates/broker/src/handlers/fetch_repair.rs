@@ -29,10 +29,9 @@ pub(crate) async fn handle(
         return Answer::Now(failure(ErrorCode::InvalidRequest));
     }
 
-    let partition = match context.partition_by_id(
-        TopicId(request.topic_id),
-        PartitionIndex(request.partition_index),
-    ) {
+    let topic_id = TopicId(request.topic_id);
+    let index = PartitionIndex(request.partition_index);
+    let partition = match context.partition_by_id(topic_id, index) {
         Ok(partition) => partition,
         Err(error) => return Answer::Now(failure(error)),
     };
@@ -44,6 +43,7 @@ pub(crate) async fn handle(
                 .records_for_repair(&offsets)
                 .unwrap_or_else(|error| failure(error.error_code()))
         };
+
         let response = partition
             .directory()
             .read_for(Fetcher::Consumer, None, read)

@@ -127,11 +127,8 @@ async fn image_for(context: &RequestContext<'_>, key_type: i8) -> Arc<Image> {
         let newest = context.broker.controller.image();
         if newest.topic(CONSUMER_OFFSETS).is_some() {
             // After a timeout, the client learns that no coordinator is available.
-            let _ = timeout(
-                OPENING_TIME_MAX,
-                context.broker.published.wait_for(newest.metadata_offset()),
-            )
-            .await;
+            let published = context.broker.published.wait_for(newest.metadata_offset());
+            let _ = timeout(OPENING_TIME_MAX, published).await;
             return context.broker.image.load_full();
         }
     }

@@ -27,15 +27,23 @@ impl Api for IncrementalAlterConfigsRequest {
         self.resources.retain(|resource| {
             let error =
                 authorization_error(access, resource.resource_type, &resource.resource_name);
-            refused.extend(error.map(|error| AlterConfigsResourceResponse {
+            let Some(error) = error else {
+                return true;
+            };
+
+            // As in Kafka, whose brokers decide about loggers themselves.
+            let error_message = if resource.resource_type == BROKER_LOGGER {
+                None
+            } else {
+                message(error)
+            };
+            refused.push(AlterConfigsResourceResponse {
                 error_code: error.code(),
-                // As in Kafka, whose brokers decide about loggers themselves.
-                error_message: message(error).filter(|_| resource.resource_type != BROKER_LOGGER),
+                error_message,
                 resource_type: resource.resource_type,
                 resource_name: resource.resource_name.clone(),
-            }));
-
-            error.is_none()
+            });
+            false
         });
 
         Authorization::partial(move |response: &mut IncrementalAlterConfigsResponse| {
@@ -108,6 +116,7 @@ pub(crate) async fn handle(
             resources: left,
             validate_only,
         };
+
         let decided: ControllerResults = match broker.forwarder.after_change(change, client).await {
             Ok(response) => response
                 .responses
@@ -129,6 +138,7 @@ pub(crate) async fn handle(
     }))
 }
 
+/// Validates a resource on this broker. The levels of loggers are changed here, and the rest is left to the controller.
 async fn check(
     context: &RequestContext<'_>,
     resource: &AlterConfigsResource,
@@ -176,21 +186,19 @@ fn answer(
     outcomes: Vec<Result<Step, AlterConfigError>>,
     decided: &ControllerResults,
 ) -> IncrementalAlterConfigsResponse {
-    let responses = results(keys, outcomes, decided)
-        .map(
-            |((resource_type, resource_name), (error_code, error_message))| {
-                AlterConfigsResourceResponse {
-                    error_code,
-                    error_message,
-                    resource_type,
-                    resource_name,
-                }
-            },
-        )
-        .collect();
+    let responses = results(keys, outcomes, decided).map(|(resource, error)| {
+        let (resource_type, resource_name) = resource;
+        let (error_code, error_message) = error;
+        AlterConfigsResourceResponse {
+            error_code,
+            error_message,
+            resource_type,
+            resource_name,
+        }
+    });
 
     IncrementalAlterConfigsResponse {
-        responses,
+        responses: responses.collect(),
         ..Default::default()
     }
 }

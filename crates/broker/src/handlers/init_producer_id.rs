@@ -73,6 +73,7 @@ pub(crate) async fn handle(
             // A Kafka that has two-phase commit disabled responds in the same way.
             return refuse(ErrorCode::TransactionalIdAuthorizationFailed);
         }
+
         if request.keep_prepared_txn && !transactional_id.is_empty() {
             return refuse(ErrorCode::UnsupportedVersion);
         }
@@ -84,6 +85,7 @@ pub(crate) async fn handle(
             let response = transactions
                 .init_producer_id(&transactional_id, &request, client)
                 .await;
+
             let is_unknown =
                 version < FENCED_FROM && response.error_code == ErrorCode::ProducerFenced.code();
             let error_code = if is_unknown {

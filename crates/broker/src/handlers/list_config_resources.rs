@@ -69,7 +69,6 @@ pub(crate) async fn handle(
 
 fn names_of(context: &RequestContext<'_>, resource_type: i8) -> Vec<String> {
     let image = &context.image;
-
     match resource_type {
         TOPIC => image
             .topics()

@@ -77,7 +77,7 @@ const CONSUMER: i32 = -1;
 const NO_LEADER_EPOCH: i32 = -1;
 const READ_UNCOMMITTED: i8 = 0;
 const READ_COMMITTED: i8 = 1;
-/// Earlier versions use LEADER_NOT_AVAILABLE instead.
+/// The first version with OFFSET_NOT_AVAILABLE. Earlier versions use LEADER_NOT_AVAILABLE instead.
 const OFFSET_NOT_AVAILABLE_FROM: i16 = 5;
 
 /// Returns one result per topic and partition. Partitions named more than once are rejected.
@@ -86,7 +86,6 @@ pub(crate) async fn handle(
     request: ListOffsetsRequest,
 ) -> Answer<ListOffsetsResponse> {
     let version = context.header.api_version;
-
     if !matches!(request.isolation_level, READ_UNCOMMITTED | READ_COMMITTED) {
         return Answer::Now(refuse_all(request, ErrorCode::UnknownServerError));
     }
@@ -101,6 +100,7 @@ pub(crate) async fn handle(
             topics.push((topic.name.clone(), Vec::new()));
             topics.len() - 1
         });
+
         for asked in &topic.partitions {
             let key = (topic.name.as_str(), asked.partition_index);
             let partition = if duplicates.contains(&key) {
@@ -134,12 +134,9 @@ pub(crate) async fn handle(
         respond(asked.partition_index, answer)
     };
 
-    if !request
-        .topics
-        .iter()
-        .flat_map(|topic| &topic.partitions)
-        .any(|asked| is_looked_up(asked.timestamp))
-    {
+    // Other timestamps are answered from memory.
+    let mut all_asked = request.topics.iter().flat_map(|topic| &topic.partitions);
+    if !all_asked.any(|asked| is_looked_up(asked.timestamp)) {
         let answer =
             |(name, partitions): (String, Vec<RequestedPartition>)| ListOffsetsTopicResponse {
                 name,
@@ -164,8 +161,8 @@ pub(crate) async fn handle(
             .remote_log()
             .list_offsets_timeout
     });
-
     let deadline = Instant::now() + timeout.min(Duration::from_hours(24));
+
     // Lookups by timestamp may have to read the disk, which must not block a worker.
     Answer::Later(Box::pin(async move {
         let first_look = move |requested| (look_up(&requested), requested);
@@ -177,6 +174,7 @@ pub(crate) async fn handle(
         )
         .await;
 
+        // A search that has reached remote records is repeated, and then waits for their download.
         let mut searches = Vec::new();
         for (answer, (asked, partition)) in
             answers.iter_mut().flat_map(|(_, partitions)| partitions)
@@ -304,6 +302,7 @@ fn lookup(
     let requested = Some(asked.current_leader_epoch)
         .filter(|epoch| *epoch != NO_LEADER_EPOCH)
         .map(LeaderEpoch);
+
     let leader_epoch = partition
         .check_leadership(requested)
         .map_err(|error| error.error_code())?;
@@ -354,10 +353,12 @@ fn tiered_offset(
     timestamp: i64,
     remote_logs: Option<&RemoteLogManager>,
 ) -> Option<Offset> {
-    let remote = remote_logs
-        .filter(|_| partition.config().remote_storage_enable)?
-        .partition(partition)?
-        .remote;
+    let remote_logs = remote_logs?;
+    if !partition.config().remote_storage_enable {
+        return None;
+    }
+
+    let remote = remote_logs.partition(partition)?.remote;
     let reader = partition.reader();
 
     let uploaded_end = remote
@@ -381,15 +382,10 @@ async fn search_remote(
 ) -> Result<TimestampAndOffset, ErrorCode> {
     let timestamp = Some(timestamp).filter(|timestamp| *timestamp != MAX_TIMESTAMP);
     let found = offset_for_timestamp(partition, timestamp, asker.end(partition), deadline).await?;
-    conclude(
-        partition,
-        found,
-        partition
-            .check_leadership(None)
-            .map_err(|error| error.error_code())?,
-        version,
-        asker,
-    )
+    let leader_epoch = partition
+        .check_leadership(None)
+        .map_err(|error| error.error_code())?;
+    conclude(partition, found, leader_epoch, version, asker)
 }
 
 /// The answer to a search by time.
@@ -413,8 +409,9 @@ fn conclude(
     }
 }
 
-/// A new leader only knows all committed records once the high watermark has reached the start of its epoch. Until
-/// then, a consumer could receive an end offset below an earlier one (KIP-207).
+/// Refuses a consumer while the high watermark lags. A new leader only knows all committed records once the high
+/// watermark has reached the start of its epoch. Until then, a consumer could receive an end offset below an earlier
+/// one (KIP-207).
 fn check_progress(
     partition: &Partition,
     leader_epoch: LeaderEpoch,

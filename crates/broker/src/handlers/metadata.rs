@@ -23,11 +23,11 @@ impl Api for MetadataRequest {
     }
 }
 
-/// Earlier versions use LEADER_NOT_AVAILABLE instead of LISTENER_NOT_FOUND.
+/// The first version with LISTENER_NOT_FOUND. Earlier versions use LEADER_NOT_AVAILABLE instead.
 const LISTENER_NOT_FOUND_FROM: i16 = 6;
 /// The first version that supports topic ids in requests, although the field exists earlier.
 const TOPIC_IDS_FROM: i16 = 12;
-/// Earlier versions always permit the creation of topics.
+/// The first version that can forbid the creation of topics. Earlier versions always permit it.
 const AUTO_CREATION_CHOICE_FROM: i16 = 4;
 
 /// Responds from the metadata image. Missing topics are created in the background if the request and
@@ -104,12 +104,8 @@ fn live_brokers(context: &RequestContext<'_>) -> Vec<MetadataResponseBroker> {
         .collect();
 
     if brokers.is_empty() {
-        brokers.extend(
-            context
-                .image
-                .broker(context.broker.node_id)
-                .and_then(describe),
-        );
+        let own = context.image.broker(context.broker.node_id);
+        brokers.extend(own.and_then(describe));
     }
 
     brokers
@@ -247,6 +243,7 @@ fn describe_partition(
     };
     let replica_nodes = shown(&partition.replicas);
     let isr_nodes = shown(&partition.isr);
+
     let leader = context.leader_of(partition);
     let reachable_leader = leader.filter(|leader| context.has_endpoint(*leader));
     let error = match (leader, reachable_leader) {
@@ -307,19 +304,19 @@ fn authorize_topics(
 
     if let Some(topics) = asked {
         topics.retain(|topic| {
-            let refused = match &topic.name {
-                _ if !topic.topic_id.is_zero() => (!access
-                    .topic_id(Operation::Describe, topic.topic_id))
-                .then(|| failed(error, None, topic.topic_id)),
-                Some(name) => {
-                    is_denied(name).then(|| failed(error, Some(name.clone()), Uuid::ZERO))
+            if !topic.topic_id.is_zero() {
+                if !access.topic_id(Operation::Describe, topic.topic_id) {
+                    denied.push(failed(error, None, topic.topic_id));
+                    return false;
                 }
-                None => None,
-            };
+            } else if let Some(name) = &topic.name
+                && is_denied(name)
+            {
+                denied.push(failed(error, Some(name.clone()), Uuid::ZERO));
+                return false;
+            }
 
-            let is_left = refused.is_none();
-            denied.extend(refused);
-            is_left
+            true
         });
 
         denied.sort_unstable_by(|one, other| {
@@ -328,7 +325,7 @@ fn authorize_topics(
         denied.dedup();
     }
 
-    // Version 0 takes an empty list for all topics.
+    // Version 0 interprets an empty list as a request for all topics.
     let is_nothing_left = !wants_all && request.topics.as_ref().is_some_and(Vec::is_empty);
     let access = access.clone();
     Authorization::partial(move |response: &mut MetadataResponse| {
@@ -341,14 +338,12 @@ fn authorize_topics(
             .topics
             .retain(|topic| !wants_all || topic.name.as_deref().is_some_and(shows));
 
-        for topic in response
-            .topics
-            .iter_mut()
-            .filter(|topic| topic.topic_authorized_operations != i32::MIN)
-        {
-            let name = topic.name.as_deref().unwrap_or_default();
-            topic.topic_authorized_operations =
-                access.operations(TOPIC_OPERATIONS, ResourceType::Topic, name);
+        for topic in &mut response.topics {
+            if topic.topic_authorized_operations != i32::MIN {
+                let name = topic.name.as_deref().unwrap_or_default();
+                topic.topic_authorized_operations =
+                    access.operations(TOPIC_OPERATIONS, ResourceType::Topic, name);
+            }
         }
 
         if response.cluster_authorized_operations != i32::MIN {

@@ -20,11 +20,10 @@ impl Api for OffsetCommitRequest {
         let denied: Vec<_> = self.topics.extract_if(.., is_denied).collect();
 
         let error_code = if denied_all {
-            ErrorCode::GroupAuthorizationFailed
+            ErrorCode::GroupAuthorizationFailed.code()
         } else {
-            ErrorCode::TopicAuthorizationFailed
-        }
-        .code();
+            ErrorCode::TopicAuthorizationFailed.code()
+        };
 
         let refused = denied
             .into_iter()
@@ -59,11 +58,7 @@ pub(crate) async fn handle(
     context: &RequestContext<'_>,
     request: OffsetCommitRequest,
 ) -> Answer<OffsetCommitResponse> {
-    Answer::Later(Box::pin(
-        context
-            .broker
-            .coordinators
-            .groups
-            .offset_commit(context.header.api_version, request),
-    ))
+    let groups = &context.broker.coordinators.groups;
+    let committing = groups.offset_commit(context.header.api_version, request);
+    Answer::Later(Box::pin(committing))
 }

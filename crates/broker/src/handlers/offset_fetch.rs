@@ -40,7 +40,6 @@ impl Api for OffsetFetchRequest {
 
             let mentions = named.entry(group.group_id.clone()).or_default();
             let count = topics.len();
-
             topics.retain_mut(|topic| {
                 mentions.limit(
                     (topic.name.clone(), topic.topic_id),
@@ -72,7 +71,7 @@ pub(crate) async fn handle(
 
 /// The first version with several groups.
 const SEVERAL_FROM: i16 = 8;
-/// Earlier versions report errors of the group for each partition.
+/// The first version with an error for the whole group. Earlier versions report errors of the group for each partition.
 const GROUP_ERROR_FROM: i16 = 2;
 
 /// Removes the groups and topics that the client may not see, and hides such topics where it asks for all.
@@ -154,6 +153,7 @@ fn is_shown(access: &Access, name: &str, id: Uuid) -> bool {
     name.is_some_and(|name| access.permits(Operation::Describe, ResourceType::Topic, name))
 }
 
+/// Like [`authorize_groups`], for the versions with a single group.
 fn authorize_single(
     request: &mut OffsetFetchRequest,
     access: &Access,
@@ -180,11 +180,10 @@ fn authorize_single(
 
     if !access.group(Operation::Describe, &request.group_id) {
         let error = ErrorCode::GroupAuthorizationFailed;
-        let topics = request
-            .topics
-            .take()
-            .filter(|_| version < GROUP_ERROR_FROM)
-            .unwrap_or_default();
+        let topics = match request.topics.take() {
+            Some(topics) if version < GROUP_ERROR_FROM => topics,
+            _ => Vec::new(),
+        };
         let topics = refuse(topics, error).collect();
         return Authorization::Denied(OffsetFetchResponse {
             error_code: error.code(),

@@ -61,11 +61,11 @@ pub(crate) struct ProduceTurn {
 
 impl ProduceTurn {
     fn touch(&mut self, partition: &Arc<Partition>) {
-        if !self
+        let is_known = self
             .touched
             .iter()
-            .any(|known| Arc::ptr_eq(known, partition))
-        {
+            .any(|known| Arc::ptr_eq(known, partition));
+        if !is_known {
             self.touched.push(Arc::clone(partition));
         }
     }
@@ -73,9 +73,9 @@ impl ProduceTurn {
     /// Writes the queued batches, with one gathered write per partition.
     pub(crate) fn finish(self) {
         self.meter.time_work(|| {
-            self.touched
-                .iter()
-                .for_each(|partition| partition.drain_appends())
+            for partition in &self.touched {
+                partition.drain_appends();
+            }
         });
     }
 }
@@ -111,20 +111,13 @@ pub(crate) fn handle<'a>(
     view.merge_repeated();
 
     let now_ms = context.broker.replicas.timestamp_ms();
-    let mut checks = Vec::with_capacity(view.partitions.len());
-    let denied_id = context
-        .access
-        .as_ref()
-        .and_then(|access| denied_transactional_id(access, &view));
+    let access = context.access.as_ref();
+    let denied_id = access.and_then(|access| denied_transactional_id(access, &view));
 
+    let mut checks = Vec::with_capacity(view.partitions.len());
     let mut rest = view.partitions.iter_mut();
     for topic in &view.topics {
-        let denied = denied_id.or_else(|| {
-            context
-                .access
-                .as_ref()
-                .and_then(|access| denied_topic(access, topic, context.header.api_version))
-        });
+        let denied = denied_id.or_else(|| denied_topic(access?, topic, context.header.api_version));
 
         for asked in rest.by_ref().take(topic.partition_count) {
             checks.push(match denied {
@@ -134,6 +127,7 @@ pub(crate) fn handle<'a>(
         }
     }
 
+    // Large batches are validated on another thread, and a transaction may have to be verified by its coordinator.
     let takes_time = |check: &BatchResult<Batch>| match check {
         Ok((_, Batch::Validated(batch))) => batch.header.is_transactional(),
         Ok((_, Batch::Large(..))) => true,
@@ -149,12 +143,8 @@ pub(crate) fn handle<'a>(
                     Ok((partition, Batch::Validated(batch))) => Ok((partition, batch)),
                     Ok((partition, Batch::Large(records, rules))) => {
                         let meter = context.meter.clone();
-                        match context
-                            .broker
-                            .large_batches
-                            .run(records, rules, now_ms, meter)
-                            .await
-                        {
+                        let large_batches = &context.broker.large_batches;
+                        match large_batches.run(records, rules, now_ms, meter).await {
                             Ok(batch) => Ok((partition, batch)),
                             Err(error) => Err(invalid(context, error, &partition)),
                         }
@@ -181,12 +171,8 @@ pub(crate) fn handle<'a>(
         })
     });
 
-    Ok(Validation::Done(queue(
-        context,
-        view,
-        checked.collect(),
-        turn,
-    )))
+    let outcome = queue(context, view, checked.collect(), turn);
+    Ok(Validation::Done(outcome))
 }
 
 /// The error if the client may not write to a topic. Without a name, the id is unknown, which the client learns.
@@ -201,14 +187,14 @@ fn denied_topic(access: &Access, topic: &ProduceTopic, version: i16) -> Option<E
 
 /// The error if there are batches of a transaction whose id the client may not use.
 fn denied_transactional_id(access: &Access, view: &ProduceView) -> Option<ErrorCode> {
-    let records = view
+    let mut records = view
         .partitions
         .iter()
         .filter_map(|partition| partition.records.as_ref());
     let is_transactional = |records: &Bytes| {
         BatchHeader::decode(records).is_ok_and(|header| header.is_transactional())
     };
-    if !records.into_iter().any(is_transactional) {
+    if !records.any(is_transactional) {
         return None;
     }
 
@@ -231,31 +217,27 @@ async fn verify_transaction(
             Ok(Some(request)) => request,
             Ok(None) => return,
             Err(error) => {
-                return checked
-                    .iter_mut()
-                    .for_each(|check| *check = Err(refuse(error)));
+                for check in checked {
+                    *check = Err(refuse(error));
+                }
+                return;
             }
         };
 
-    if !request
-        .begin(&context.broker.verifications, valid_batches(checked))
-        .await
-    {
+    let verifications = &context.broker.verifications;
+    if !request.begin(verifications, valid_batches(checked)).await {
         return;
     }
 
-    // The coordinator may take a while, and an earlier request of this turn may have opened the transaction.
-    // Without its meter, because this request is being timed already.
+    // The coordinator may take a while, and an earlier request of this turn may have opened the transaction. So the
+    // turn is finished first, without its meter, because this request is being timed already.
     ProduceTurn {
         meter: Meter::default(),
         ..std::mem::take(turn)
     }
     .finish();
 
-    if !request
-        .begin(&context.broker.verifications, valid_batches(checked))
-        .await
-    {
+    if !request.begin(verifications, valid_batches(checked)).await {
         return;
     }
 
@@ -264,7 +246,8 @@ async fn verify_transaction(
         .flatten()
         .map(|(partition, batch)| (partition, batch))
         .collect();
-    let errors = request.ask(&context.broker.verifications, &valid).await;
+    let errors = request.ask(verifications, &valid).await;
+
     for (check, error) in checked.iter_mut().filter(|check| check.is_ok()).zip(errors) {
         if error != ErrorCode::None {
             if let Ok((partition, batch)) = check {
@@ -314,15 +297,12 @@ fn queue(
     let is_damaged = |outcome: &&PartitionOutcome| {
         outcome.error_code == ErrorCode::CorruptMessage.code() && outcome.error_message.is_some()
     };
-    if let Some(damaged) = checked
-        .iter()
-        .filter_map(|result| result.as_ref().err())
-        .find(is_damaged)
-        .cloned()
-    {
-        checked
-            .iter_mut()
-            .for_each(|result| *result = Err(damaged.clone()));
+    let mut failures = checked.iter().filter_map(|result| result.as_ref().err());
+    let damaged = failures.find(is_damaged).cloned();
+    if let Some(damaged) = damaged {
+        for result in &mut checked {
+            *result = Err(damaged.clone());
+        }
     }
 
     let completion = AppendCompletion::new(checked.iter().filter(|result| result.is_ok()).count());
@@ -356,6 +336,7 @@ fn queue(
         .meter
         .charge_produced(context.size_bytes)
         .max(for_time);
+
     let mut response = PendingResponse {
         throttle_time_ms: throttle_time_ms(delay),
         broker: Arc::clone(context.broker),
@@ -405,6 +386,7 @@ fn queue(
     .with_throttle(delay)
 }
 
+/// Finds the partition of a batch, checks that this broker leads it, and validates the batch unless it is large.
 fn check(
     context: &RequestContext<'_>,
     acks: i16,
@@ -415,6 +397,7 @@ fn check(
     let version = context.header.api_version;
     let refuse = |error: ErrorCode| PartitionOutcome::failed(error.code(), None);
     let index = PartitionIndex(asked.index);
+
     let found = if version >= TOPIC_IDS_FROM {
         context.partition_by_id(TopicId(topic.id), index)
     } else {
@@ -452,6 +435,7 @@ fn check(
     }
 
     let rules = validation_rules(partition.topic_partition(), &partition.config(), version);
+
     match validate_small(&records, &rules, now_ms, VALIDATED_AT_ONCE_BYTES_MAX) {
         Some(Ok(batch)) => Ok((partition, Batch::Validated(batch))),
         Some(Err(error)) => Err(invalid(context, error, &partition)),
@@ -459,7 +443,8 @@ fn check(
     }
 }
 
-/// The partition may be hosted before the producer's next batch arrives, which must not overtake this one.
+/// Notes a batch that was refused because its partition is not hosted. The partition may be hosted before the
+/// producer's next batch arrives, which must not overtake this one.
 fn note_not_hosted(
     context: &RequestContext<'_>,
     topic: &ProduceTopic,
@@ -482,6 +467,7 @@ fn note_not_hosted(
         .note_refusal(topic, index, &header, error);
 }
 
+/// Counts and records a batch that validation has refused, and returns its outcome.
 fn invalid(
     context: &RequestContext<'_>,
     error: ValidationError,
@@ -514,6 +500,7 @@ fn invalid(
     }
 }
 
+/// Returns the outcome of a valid batch whose append or commit has failed.
 fn not_appended(
     error: &ProduceError,
     partition: &Partition,
@@ -533,7 +520,6 @@ fn not_appended(
 
     // As in Kafka, the response contains no message for the errors that Kafka knows.
     let failed = PartitionOutcome::failed(code.code(), None);
-
     match error {
         // The batch may still be committed, so the response contains its offset.
         ProduceError::TimedOut {
@@ -585,7 +571,7 @@ struct PendingResponse {
     acks: i16,
     topics: Vec<ProduceTopic>,
     partitions: Vec<ProducePartition>,
-    /// In the order of `partitions`: the partition on which the batch was queued, or the error.
+    /// For each of `partitions`, the partition on which its batch was queued, or the error.
     appends: Vec<Result<Arc<Partition>, PartitionOutcome>>,
 }
 
@@ -593,10 +579,13 @@ impl PendingResponse {
     /// Lets the frame be freed once its records are written. Requests that wait for a stalled follower would otherwise
     /// hold the memory that the producers of other partitions need.
     fn leave_frame(&mut self) {
-        self.topics.iter_mut().for_each(ProduceTopic::leave_frame);
-        self.partitions
-            .iter_mut()
-            .for_each(|partition| partition.records = None);
+        for topic in &mut self.topics {
+            topic.leave_frame();
+        }
+
+        for partition in &mut self.partitions {
+            partition.records = None;
+        }
     }
 
     /// Creates the response after all appends are complete. Without acks, a failure closes the connection, so that the
@@ -609,7 +598,8 @@ impl PendingResponse {
             Ok(partition) => match results.next() {
                 Some(Ok(appended)) => appended_outcome(&appended),
                 Some(Err(error)) => {
-                    if matches!(&error, ProduceError::Append(error) if matches!(**error, AppendError::Producer(_)))
+                    if let ProduceError::Append(cause) = &error
+                        && matches!(**cause, AppendError::Producer(_))
                     {
                         partition
                             .traffic()
@@ -623,13 +613,12 @@ impl PendingResponse {
         };
 
         let mut outcomes: Vec<PartitionOutcome> = self.appends.into_iter().map(outcome).collect();
-        for failed in outcomes
-            .iter()
-            .filter(|outcome| outcome.error_code != ErrorCode::None.code())
-        {
-            self.broker
-                .request_errors
-                .count(ApiKey::Produce, failed.error_code);
+        for outcome in &outcomes {
+            if outcome.error_code != ErrorCode::None.code() {
+                self.broker
+                    .request_errors
+                    .count(ApiKey::Produce, outcome.error_code);
+            }
         }
 
         if self.acks == NO_ACKS {
@@ -645,7 +634,6 @@ impl PendingResponse {
 
         let image = self.broker.image.load();
         let mut hints = LeaderHints::new(&self.broker, &self.listener, &image);
-
         if version >= LEADER_HINTS_FROM {
             add_current_leaders(
                 &self.topics,
@@ -671,6 +659,7 @@ impl PendingResponse {
     }
 }
 
+/// Names the current leader of each partition that this broker does not lead (KIP-951).
 fn add_current_leaders(
     topics: &[ProduceTopic],
     partitions: &[ProducePartition],

@@ -1,4 +1,4 @@
-//! PushTelemetry (API key 72): takes the metrics of a client for the collector (KIP-714).
+//! PushTelemetry (API key 72): accepts the metrics of a client for the collector (KIP-714).
 
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{PushTelemetryRequest, PushTelemetryResponse};

@@ -11,7 +11,7 @@ use crate::authorization::api::{Api, Authorization};
 use crate::metadata::controller_change::{ErrorResponse, Forwarded, error_fields};
 use crate::request::forwarding::forward;
 
-/// The permission that changes ACLs: the new name decides who may read the records.
+/// RestoreTopic needs the permission that changes ACLs: the new name decides who may read the records.
 impl Api for RestoreTopicRequest {
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<RestoreTopicResponse> {
         Authorization::all_or_nothing(access.cluster(Operation::Alter), || {

@@ -56,11 +56,11 @@ pub(crate) async fn handle(
             .map_err(|it| it.error_code())?;
         Ok((key, lock_duration))
     });
-
     let (key, lock_duration) = match entered {
         Ok(entered) => entered,
         Err(error) => return Answer::Now(refusal(error)),
     };
+
     let mut batches = BatchesByPartition::new();
     for topic in request.topics {
         for partition in topic.partitions {
@@ -107,6 +107,7 @@ pub(crate) async fn handle(
                 .map_or(ErrorCode::None, |refusal| refusal.code);
             let (leader_id, leader_epoch) =
                 current_leader(&mut hints, &image, id, error).unwrap_or_default();
+
             let partition = PartitionData {
                 partition_index: index.0,
                 error_code: error.code(),
@@ -148,7 +149,7 @@ pub(crate) async fn handle(
     }))
 }
 
-/// A request without a group passes, because it is refused as invalid.
+/// Whether the client may read the group. A request without a group passes, because it is refused as invalid.
 pub(super) fn may_use_group(access: &Access, group_id: Option<&str>) -> bool {
     group_id.is_none_or(|group_id| access.group(Operation::Read, group_id))
 }
@@ -260,6 +261,7 @@ pub(super) fn acknowledge(
     };
 
     let mut results: Vec<_> = batches.into_iter().map(apply).collect();
+
     // Kafka reports partitions without acknowledgements only beside others that have valid ones.
     results.retain(|(_, pending)| {
         has_applied || !matches!(pending, PendingAcknowledgement::Done(Ok(())))
@@ -275,16 +277,16 @@ pub(super) fn current_leader(
     (topic_id, index): TopicIdPartition,
     error: ErrorCode,
 ) -> Option<(i32, i32)> {
-    matches!(
+    if !matches!(
         error,
         ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch
-    )
-    .then(|| {
-        image
-            .topic_by_id(topic_id)
-            .and_then(|topic| hints.of(topic, index))
-            .unwrap_or((-1, -1))
-    })
+    ) {
+        return None;
+    }
+
+    let topic = image.topic_by_id(topic_id);
+    let leader = topic.and_then(|topic| hints.of(topic, index));
+    Some(leader.unwrap_or((-1, -1)))
 }
 
 pub(super) fn milliseconds(duration: Duration) -> i32 {

@@ -39,7 +39,8 @@ pub(crate) const VERSIONS: VersionRange = VersionRange::new(1, 2);
 
 /// The most partitions that a request may name or forget. New ones are opened under a lock that all groups need.
 const REQUEST_PARTITIONS_MAX: usize = 100_000;
-/// A session with more partitions that do not exist is closed, or its client could add further ones without end.
+/// The most partitions that do not exist in a session. A session with more is closed, or its client could add further
+/// ones without end.
 const UNKNOWN_PARTITIONS_MAX: usize = 10_000;
 
 /// How long a response without records is delayed at most if memory was short for its fetch: the default
@@ -62,15 +63,13 @@ fn refusal(error: ErrorCode) -> ShareFetchResponse {
     }
 }
 
-/// The error is that of the whole request.
+/// Applies the acknowledgements and starts the fetch. An error concerns the whole request.
 fn serve(
     context: &RequestContext<'_>,
     mut request: ShareFetchRequest,
 ) -> Result<Outcome, ErrorCode> {
-    if context
-        .access
-        .as_ref()
-        .is_some_and(|access| !may_use_group(access, request.group_id.as_deref()))
+    if let Some(access) = &context.access
+        && !may_use_group(access, request.group_id.as_deref())
     {
         return Err(ErrorCode::GroupAuthorizationFailed);
     }
@@ -80,16 +79,13 @@ fn serve(
     let manager = &context.broker.share_partitions;
     let epoch = request.share_session_epoch;
     let batches = take_acknowledgements(&mut request);
-    let named = request.topics.iter().map(|topic| topic.partitions.len());
-    let count: usize = named
-        .chain(
-            request
-                .forgotten_topics_data
-                .iter()
-                .map(|topic| topic.partitions.len()),
-        )
-        .sum();
 
+    let named = request.topics.iter().map(|topic| topic.partitions.len());
+    let forgotten = request
+        .forgotten_topics_data
+        .iter()
+        .map(|topic| topic.partitions.len());
+    let count: usize = named.chain(forgotten).sum();
     if count > REQUEST_PARTITIONS_MAX || (epoch == INITIAL_EPOCH && !batches.is_empty()) {
         return Err(ErrorCode::InvalidRequest);
     }
@@ -100,7 +96,8 @@ fn serve(
         Ok(entered) => entered,
         Err(error @ (SessionError::LimitReached | SessionError::NoRoom)) => {
             if error == SessionError::NoRoom {
-                // Clients do not send them again, and the end of the session would release their records.
+                // Clients do not send their acknowledgements again, and the end of the session would release their
+                // records.
                 drop(acknowledge(
                     context,
                     &mut TopicChecks::new(context),
@@ -118,7 +115,7 @@ fn serve(
                 tokio::select! {
                     biased;
                     () = interrupted => {}
-                    // Without room, its own session has just ended.
+                    // Without room, the client's own session has just ended.
                     () = manager.session_ended(), if error == SessionError::LimitReached => {}
                     () = sleep_until(limits.deadline) => {}
                 }
@@ -141,9 +138,9 @@ fn serve(
 
     let mut checks = TopicChecks::new(context);
     let acknowledged = acknowledge(context, &mut checks, &key, batches, request.is_renew_ack);
+
     let (mut session, mut partitions) =
         session.begin_fetch(context.access.as_ref().map(Access::rights));
-
     if epoch == FINAL_EPOCH {
         partitions = Vec::new();
         session.idle_count = 0;
@@ -162,7 +159,6 @@ fn serve(
         limits,
         partitions,
     );
-
     if place.is_none() {
         fetch.forgo_waiting();
     }
@@ -172,12 +168,11 @@ fn serve(
             .iter()
             .any(|(_, fetched)| matches!(fetched, Fetched::Failed(NO_ROOM)));
 
-    // The client would ask again at once.
-    let pause = is_short.then(|| {
-        (
-            context.connection.next_frame(),
-            limits.deadline.min(Instant::now() + NO_ROOM_DELAY),
-        )
+    // Without a delay, the client would ask again at once.
+    let delay = is_short.then(|| {
+        let interrupted = context.connection.next_frame();
+        let until = limits.deadline.min(Instant::now() + NO_ROOM_DELAY);
+        (interrupted, until)
     });
 
     let unknown = results.iter().filter(|(_, fetched)| {
@@ -210,19 +205,16 @@ fn serve(
 
     Ok(Outcome::Later(Box::pin(async move {
         let mut findings = fetch.run(interrupted).await;
-        let pause = pause.filter(|_| {
-            !findings
-                .fetched
-                .iter()
-                .any(|(_, it)| matches!(it, Fetched::Records(..)))
-        });
-
+        let delay = match delay {
+            Some(_) if has_records(&findings) => None,
+            delay => delay,
+        };
         findings.fetched.extend(results);
 
         let response = pending.respond(findings, acknowledged).await;
         drop(place);
 
-        if let Some((interrupted, until)) = pause {
+        if let Some((interrupted, until)) = delay {
             let _ = timeout_at(until, interrupted).await;
         }
 
@@ -230,6 +222,12 @@ fn serve(
     })))
 }
 
+fn has_records(findings: &Findings) -> bool {
+    let mut fetched = findings.fetched.iter();
+    fetched.any(|(_, it)| matches!(it, Fetched::Records(..)))
+}
+
+/// Derives the limits of a request from its fields, the broker's settings and the client's quota.
 fn limits(
     context: &RequestContext<'_>,
     request: &ShareFetchRequest,
@@ -258,6 +256,7 @@ fn limits(
     let bytes = |count: i32| usize::try_from(count).unwrap_or(0);
     let max_bytes = bytes(max_bytes.min(context.broker.static_config.fetch_max_bytes))
         .min(context.meter.fetch_max_bytes());
+
     Ok(ShareFetchLimits {
         records: AcquireLimits {
             mode,
@@ -275,13 +274,8 @@ fn limits(
 /// Returns an entry for every partition of the request if any has acknowledgements, and otherwise none.
 fn take_acknowledgements(request: &mut ShareFetchRequest) -> BatchesByPartition {
     let mut batches = BatchesByPartition::new();
-
-    if request
-        .topics
-        .iter()
-        .flat_map(|topic| &topic.partitions)
-        .all(|it| it.acknowledgement_batches.is_empty())
-    {
+    let mut named = request.topics.iter().flat_map(|topic| &topic.partitions);
+    if named.all(|it| it.acknowledgement_batches.is_empty()) {
         return batches;
     }
 
@@ -323,16 +317,16 @@ fn enter_session(
     });
 
     // A new session has nothing to forget.
-    let forgotten = request
-        .forgotten_topics_data
-        .iter()
-        .filter(|_| epoch != INITIAL_EPOCH)
-        .flat_map(|topic| {
-            topic
-                .partitions
-                .iter()
-                .map(|index| (TopicId(topic.topic_id), PartitionIndex(*index)))
-        });
+    let forgotten_topics = match epoch {
+        INITIAL_EPOCH => &[],
+        _ => request.forgotten_topics_data.as_slice(),
+    };
+    let forgotten = forgotten_topics.iter().flat_map(|topic| {
+        topic
+            .partitions
+            .iter()
+            .map(|index| (TopicId(topic.topic_id), PartitionIndex(*index)))
+    });
 
     // A final request frees its session in any case, and its acknowledgements should count.
     if epoch != FINAL_EPOCH && (session.update(named, forgotten) || epoch == INITIAL_EPOCH) {
@@ -356,32 +350,31 @@ fn start_fetch(
     }
 
     let mut failed = Vec::new();
-    partitions.retain(|(id, _)| {
-        // Checked each time: any connection may continue any session, and the ACLs may have changed.
-        checks
-            .check(*id)
-            .map_err(|error| failed.push((*id, Fetched::Failed(error))))
-            .is_ok()
+    // Partitions are checked each time: any connection may continue any session, and the ACLs may have changed.
+    partitions.retain(|(id, _)| match checks.check(*id) {
+        Ok(()) => true,
+        Err(error) => {
+            failed.push((*id, Fetched::Failed(error)));
+            false
+        }
     });
 
     let find_log = |(topic_id, index)| context.partition_by_id(topic_id, index);
-    let found =
-        context
-            .broker
-            .share_partitions
-            .share_partitions(&key.group_id, &partitions, find_log);
+    let manager = &context.broker.share_partitions;
+    let found = manager.share_partitions(&key.group_id, &partitions, find_log);
+
     let mut shares = Vec::with_capacity(found.len());
-    for ((id, _), share) in partitions.into_iter().zip(found).filter(|_| wants_records) {
-        match share {
-            Ok(share) => shares.push(share),
-            Err(error) => failed.push((id, Fetched::Failed(error))),
+    if wants_records {
+        for ((id, _), share) in partitions.into_iter().zip(found) {
+            match share {
+                Ok(share) => shares.push(share),
+                Err(error) => failed.push((id, Fetched::Failed(error))),
+            }
         }
     }
 
-    (
-        ShareFetch::new(session, limits, context.meter.clone(), shares),
-        failed,
-    )
+    let fetch = ShareFetch::new(session, limits, context.meter.clone(), shares);
+    (fetch, failed)
 }
 
 /// Everything needed to respond.
@@ -414,11 +407,8 @@ impl PendingResponse {
             results
         });
 
-        if let Some(results) = self
-            .session
-            .timeout(self.lock_duration / 4, &mut results)
-            .await
-        {
+        let in_time = self.session.timeout(self.lock_duration / 4, &mut results);
+        if let Some(results) = in_time.await {
             return results;
         }
 
@@ -434,6 +424,7 @@ impl PendingResponse {
         results.await
     }
 
+    /// Waits for the acknowledgements, updates the session, and encodes the response.
     async fn respond(
         self,
         findings: Findings,

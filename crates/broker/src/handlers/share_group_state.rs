@@ -44,16 +44,16 @@ pub(super) fn authorize<Q: StateRequest>(
 /// What a request does with a topic that has no partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EmptyTopics {
-    /// It leaves the topic out.
+    /// The request leaves the topic out.
     Skipped,
-    /// It does nothing at all.
+    /// The request does nothing at all.
     Refused,
 }
 
 /// Does the operation of each partition, and responds once all are committed. As in Kafka, the response to a request
 /// that is refused or has no group is empty, and a partition that is named twice has one result: that of its last
-/// operation, unless an earlier one has failed. Kafka's brokers send several writes to a partition at once, and take it
-/// for all.
+/// operation, unless an earlier one has failed. Kafka's brokers send several writes to a partition at once, and apply
+/// that result to all of them.
 pub(super) fn handle<O: StateOperation>(
     context: &RequestContext<'_>,
     mut request: O::Request,

@@ -30,16 +30,14 @@ impl Api for StreamsGroupDescribeRequest {
         let access = access.clone();
 
         Authorization::partial(move |response: &mut StreamsGroupDescribeResponse| {
-            response
-                .groups
-                .iter_mut()
-                .for_each(|group| restrict(group, &access));
-            response.groups.splice(
-                ..0,
-                denied
-                    .into_iter()
-                    .map(|id| refusal(id, ErrorCode::GroupAuthorizationFailed)),
-            );
+            for group in &mut response.groups {
+                restrict(group, &access);
+            }
+
+            let refused = denied
+                .into_iter()
+                .map(|id| refusal(id, ErrorCode::GroupAuthorizationFailed));
+            response.groups.splice(..0, refused);
         })
     }
 }
@@ -111,11 +109,10 @@ pub(crate) async fn handle(
         let mut groups = coordinator
             .streams_group_describe(request.group_ids, request.include_topology_description)
             .await;
-        for group in groups
-            .iter_mut()
-            .filter(|group| request.include_authorized_operations && group.error_code == 0)
-        {
-            group.authorized_operations = GROUP_OPERATIONS;
+        for group in &mut groups {
+            if request.include_authorized_operations && group.error_code == 0 {
+                group.authorized_operations = GROUP_OPERATIONS;
+            }
         }
 
         StreamsGroupDescribeResponse {

@@ -109,6 +109,7 @@ pub(crate) async fn handle(
     if !context.serves_streams_groups() {
         return Answer::Now(refusal(ErrorCode::UnsupportedVersion));
     }
+
     if let Some(response) = refusal_of_names(&topics_of(&request)) {
         return Answer::Now(response);
     }
@@ -131,18 +132,13 @@ pub(crate) async fn handle(
             return response;
         }
 
-        let obstacle = access
-            .and_then(|access| denial(&access, &missing_topics))
-            .or_else(|| {
-                let interval = Duration::from_millis(
-                    u64::try_from(response.heartbeat_interval_ms).unwrap_or(0),
-                );
-                describe_failures(&creation.create_for_streams_group(
-                    missing_topics,
-                    &client,
-                    2 * interval,
-                ))
-            });
+        let mut obstacle = access.and_then(|access| denial(&access, &missing_topics));
+        if obstacle.is_none() {
+            let interval_ms = u64::try_from(response.heartbeat_interval_ms).unwrap_or(0);
+            let backoff = 2 * Duration::from_millis(interval_ms);
+            let failures = creation.create_for_streams_group(missing_topics, &client, backoff);
+            obstacle = describe_failures(&failures);
+        }
 
         let status = response
             .status
@@ -163,7 +159,9 @@ fn denial(access: &Access, topics: &[CreatableTopic]) -> Option<String> {
     let names = topics.iter().map(|topic| topic.name.as_str());
 
     if access.permits_on_cluster(Operation::Create) {
-        names.for_each(|name| access.record(true, Operation::Create, ResourceType::Topic, name));
+        for name in names {
+            access.record(true, Operation::Create, ResourceType::Topic, name);
+        }
         return None;
     }
 
@@ -173,7 +171,7 @@ fn denial(access: &Access, topics: &[CreatableTopic]) -> Option<String> {
     (!denied.is_empty()).then(|| format!("Unauthorized to CREATE on topics {}.", denied.join(", ")))
 }
 
-/// Takes the names of topics with the reasons why they could not be created.
+/// Describes the topics that could not be created, given by their names and the reasons.
 fn describe_failures(failures: &[(String, String)]) -> Option<String> {
     let named = failures
         .iter()

@@ -1,4 +1,4 @@
-//! SyncMirror (API key 10025, ours): tells the coordinator of a mirror this broker's progress, and takes its offsets.
+//! SyncMirror (API key 10025, ours): tells the coordinator of a mirror this broker's progress, and accepts its offsets.
 
 use std::sync::Arc;
 

@@ -65,7 +65,8 @@ pub(crate) async fn handle(
     mut request: TxnOffsetCommitRequest,
 ) -> Answer<TxnOffsetCommitResponse> {
     let version = context.header.api_version;
-    // The ACLs of these were not checked, and the coordinator may know them after the verification.
+
+    // The ACLs of unknown topics were not checked, and the coordinator may know them after the verification.
     let is_unknown = |topic: &mut TxnOffsetCommitRequestTopic| {
         version >= TOPIC_IDS_FROM && context.image.topic_by_id(TopicId(topic.topic_id)).is_none()
     };
@@ -73,6 +74,7 @@ pub(crate) async fn handle(
     let unknown: Vec<_> = unknown
         .map(|topic| refuse_topic(topic, |_| ErrorCode::UnknownTopicId))
         .collect();
+
     let check = match verify_transaction(context, &request).await {
         Ok(check) => check,
         Err(error) => {
@@ -90,11 +92,11 @@ pub(crate) async fn handle(
 
     Answer::Later(Box::pin(async move {
         let mut response = committing.await;
-        for partition in response
+        let partitions = response
             .topics
             .iter_mut()
-            .flat_map(|topic| &mut topic.partitions)
-        {
+            .flat_map(|topic| &mut topic.partitions);
+        for partition in partitions {
             if version < LOADING_FROM
                 && partition.error_code == ErrorCode::CoordinatorLoadInProgress.code()
             {
@@ -107,6 +109,7 @@ pub(crate) async fn handle(
     }))
 }
 
+/// Makes sure that the transaction includes the group's partition. Returns the condition for the append.
 async fn verify_transaction(
     context: &RequestContext<'_>,
     request: &TxnOffsetCommitRequest,
@@ -139,6 +142,7 @@ async fn verify_transaction(
         .transactional()
         .build();
     let header = BatchHeader::decode(&batch).expect("built here");
+
     let Some(check) = broker.verifications.begin(partition, &header, client).await else {
         return Ok(TransactionCheck::IsOpen);
     };

@@ -20,7 +20,7 @@ impl Api for UpdateFeaturesRequest {
     }
 }
 
-/// Later versions return one result for the whole request.
+/// The last version with a result for each feature. Later versions return one result for the whole request.
 const RESULT_PER_FEATURE_UNTIL: i16 = 1;
 
 /// Responds when this broker has applied the new levels.

@@ -56,11 +56,11 @@ pub(crate) async fn handle(
 ) -> Answer<WriteTxnMarkersResponse> {
     let writer = Arc::clone(&context.broker.markers);
     let mut markers = request.markers;
-    markers.iter_mut().for_each(|marker| {
+    for marker in &mut markers {
         marker
             .topics
-            .retain(|topic| !topic.partition_indexes.is_empty())
-    });
+            .retain(|topic| !topic.partition_indexes.is_empty());
+    }
     markers.retain(|marker| !marker.topics.is_empty());
 
     Answer::Later(Box::pin(async move {
@@ -83,12 +83,9 @@ pub(crate) async fn handle(
 /// one entry for each former leader, but reads only one result per producer, and forgets partitions that this lacks.
 fn merge(results: impl Iterator<Item = WritableTxnMarkerResult>) -> Vec<WritableTxnMarkerResult> {
     let mut by_producer = BTreeMap::<i64, BTreeMap<String, BTreeMap<i32, _>>>::new();
-    for WritableTxnMarkerResult {
-        producer_id,
-        topics,
-    } in results
-    {
-        for topic in topics {
+    for result in results {
+        let producer_id = result.producer_id;
+        for topic in result.topics {
             let partitions = by_producer
                 .entry(producer_id)
                 .or_default()

@@ -16,10 +16,10 @@ use crate::authorization::access::{self, Access, AuditedAuthorizer};
 use crate::authorization::api::{Api, Authorization};
 use crate::metadata::published::PublishedMetadata;
 
-/// How long a request waits for the registrations of controllers, and the pause between its attempts. In a new cluster
+/// How long a request waits for the registrations of controllers, and the delay between its attempts. In a new cluster
 /// they may arrive just after the brokers are ready, which is when scripts create the first ACLs and users.
 const REGISTRATIONS_WAIT: Duration = Duration::from_secs(3);
-const REGISTRATIONS_PAUSE: Duration = Duration::from_millis(50);
+const REGISTRATIONS_DELAY: Duration = Duration::from_millis(50);
 
 /// Converts the error of a request that the controller did not answer into a response.
 pub(crate) type ErrorResponse<R> = Box<dyn FnOnce(&QuorumError) -> R + Send>;
@@ -81,13 +81,14 @@ pub(crate) fn if_authorized<Q: Forwarded>(
 #[derive(Debug)]
 pub(crate) struct Forwarder {
     pub(crate) controller: ControllerHandle,
-    /// `None` if everyone may do everything.
+    /// Decides what clients may do. `None` if everyone may do everything.
     pub(crate) authorizer: Option<Arc<AuditedAuthorizer>>,
     pub(crate) published: PublishedMetadata,
 }
 
 impl Forwarder {
-    /// Like [`Self::after_change`], and repeats the request for a while if it had no effect for want of a registration.
+    /// Like [`Self::after_change`], and repeats the request for a while if it had no effect because a registration was
+    /// missing.
     pub(crate) async fn after_registrations<Q: Forwarded>(
         &self,
         request: Q,
@@ -105,7 +106,7 @@ impl Forwarder {
                 return Ok(response);
             }
 
-            sleep(REGISTRATIONS_PAUSE).await;
+            sleep(REGISTRATIONS_DELAY).await;
         }
     }
 

@@ -30,7 +30,8 @@ use crate::outbound::dialer::{Destination, Dialer};
 
 /// The time between two requests to a controller.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The same while nothing is known about the ACLs. The first election of a cluster may wait for that.
+/// The time between two requests while nothing is known about the ACLs. The first election of a cluster may wait for
+/// that.
 const INTERVAL_WITHOUT_METADATA: Duration = Duration::from_millis(100);
 /// How long a starting controller relies on the voters in its log alone. Afterwards it assumes that all of them may
 /// have moved.
@@ -85,7 +86,7 @@ impl NewestMetadata {
         self.is_new_cluster.load(Ordering::Relaxed) || !self.image().is_empty()
     }
 
-    /// Takes an image of another controller, unless a newer one is known.
+    /// Adopts an image of another controller, unless a newer one is known.
     fn offer(&self, image: Arc<Image>, point: MetadataProvenance) {
         let offered = Arc::new((image, point));
         self.fetched.rcu(|known| {
@@ -187,12 +188,11 @@ impl MetadataFetcher {
             || voters
                 .iter()
                 .any(|(_, Endpoints(endpoints))| endpoints.is_empty());
-        let configured = self
-            .config
-            .controller_addresses
-            .iter()
-            .filter(|_| doubts_voters || lacks_address);
-        let mut addresses: BTreeSet<Address> = configured.cloned().collect();
+
+        let mut addresses: BTreeSet<Address> = BTreeSet::new();
+        if doubts_voters || lacks_address {
+            addresses.extend(self.config.controller_addresses.iter().cloned());
+        }
 
         for (id, Endpoints(endpoints)) in voters {
             let Some(endpoint) = endpoints.into_iter().next() else {
@@ -329,15 +329,15 @@ impl MetadataFetcher {
                 Some(client).filter(|client| is_served || !self.dialer.on_refusal(host, client));
         }
 
-        self.take(
+        self.apply_response(
             known,
             answer.map_err(|error| FetchError::Unavailable(error.to_string()))?,
         )
         .await
     }
 
-    /// Takes the response to a request for what follows `known`.
-    async fn take(
+    /// Applies the response to a request for what follows `known`.
+    async fn apply_response(
         &self,
         known: Arc<Image>,
         answer: FollowMetadataResponse,
@@ -383,7 +383,7 @@ impl MetadataFetcher {
 
 /// Why a controller has sent no metadata.
 enum FetchError {
-    /// It is down or cut off, which the quorum reports.
+    /// The controller is down or cut off, which the quorum reports.
     Unavailable(String),
     /// An operator has to act.
     Refused(String),

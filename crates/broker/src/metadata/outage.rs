@@ -1,7 +1,7 @@
 //! Finds out why no controller is active, for the log and for `dohle status`.
 //!
-//! Every controller tells its founding when a connection opens, so a node needs no quorum to learn which of the voters
-//! are missing, have lost their metadata, or belong to another founding.
+//! Every controller reports its founding when a connection opens, so a node needs no quorum to learn which of the
+//! voters are missing, have lost their metadata, or belong to another founding.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,11 +17,11 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::outbound::dialer::{Destination, Dialer};
 
-/// How often a node looks whether it has a controller. An election takes less.
+/// How often a node checks whether it has a controller. An election takes less.
 const INTERVAL: Duration = Duration::from_secs(2);
 /// How long a controller may take to accept a connection and a login. `dohle status` waits for 5 s.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
-/// When the log first tells of an outage, and how often it repeats that. The nodes of a cluster never start at once.
+/// When the log first reports an outage, and how often it repeats that. The nodes of a cluster never start at once.
 const UNTIL_REPORT: Duration = Duration::from_secs(5);
 const REPORT_AGAIN: Duration = Duration::from_secs(30);
 
@@ -37,9 +37,9 @@ type Address = (String, u16);
 /// What a node has found out about a voter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Presence {
-    /// It runs with this metadata.
+    /// The voter runs with this metadata.
     Running(FoundingState),
-    /// It cannot be reached, for this reason.
+    /// The voter cannot be reached, for this reason.
     Missing(String),
 }
 
@@ -144,7 +144,7 @@ impl OutageWatch {
         }
     }
 
-    /// `None` if there is a controller, or if Apache Kafka has a part in the quorum.
+    /// Diagnoses the outage. Returns `None` if there is a controller, or if Apache Kafka has a part in the quorum.
     async fn examine(&self) -> Option<Outage> {
         let has_outage =
             || !self.controller.has_controller() && self.controller.kind() == ControllerKind::Dohle;
@@ -158,13 +158,15 @@ impl OutageWatch {
             .map(|(id, address)| self.visit(id, address));
         let voters: Vec<_> = join_all(visits).await.into_iter().collect::<Option<_>>()?;
 
-        diagnose(
-            self.controller.founding(),
-            self.config.roles.controller,
-            &voters,
-        )
-        .or_else(|| diagnose_without_metadata(&voters).filter(|_| self.controller.knows_cluster()))
-        .filter(|_| has_outage())
+        let own = self.controller.founding();
+        let mut outage = diagnose(own, self.config.roles.controller, &voters);
+        if outage.is_none() && self.controller.knows_cluster() {
+            outage = diagnose_without_metadata(&voters);
+        }
+
+        // A controller may have become active while the voters were visited.
+        let outage = outage?;
+        has_outage().then_some(outage)
     }
 
     /// The voters, each with its `node.id` if that is known. A broker takes those of its configuration.
@@ -271,7 +273,8 @@ impl OutageWatch {
     }
 }
 
-/// `own` is the founding of this node. `None` for a cluster that has yet to be founded, as far as this node can see.
+/// Explains an outage by the state of the voters. `own` is the founding of this node. Returns `None` for a cluster that
+/// has yet to be founded, as far as this node can see.
 fn diagnose(
     own: FoundingState,
     is_controller: bool,
@@ -306,8 +309,11 @@ fn diagnose(
                 foreign.push(*other);
                 findings.push(format!("{name} has {other}, and this node has {own}."));
             }
-            // An earlier release does not tell whether it has metadata, and reports no outage itself.
-            Presence::Running(_) => (running, exists) = (running + 1, true),
+            // An earlier release does not say whether it has metadata, and reports no outage itself.
+            Presence::Running(_) => {
+                running += 1;
+                exists = true;
+            }
         }
     }
 

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 /// The published image, and a way to wait for later ones. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct PublishedMetadata {
-    /// Replaced once its new partitions can be served.
+    /// The image, which is replaced once its new partitions can be served.
     pub(crate) image: Arc<ArcSwap<Image>>,
     /// The offset of the image. It changes once the coordinators have followed the image, too.
     pub(crate) offset: watch::Receiver<i64>,

@@ -10,11 +10,11 @@ use dohle_network::ConnectionLimits;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 
-/// Smaller snapshots need no reservation.
+/// The size from which a snapshot counts. Smaller snapshots need no reservation.
 pub(crate) const FREE_BYTES: usize = 1024 * 1024;
-/// A broker that heard nothing for longer would report that no controller is active.
+/// The longest wait for room. A broker that heard nothing for longer would report that no controller is active.
 const WAIT_MAX: Duration = Duration::from_secs(1);
-/// A broker that does not read its response holds up the others for no longer.
+/// How long a reservation lasts at most, so that a broker that does not read its response cannot hold up the others.
 const RESERVED_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug)]
@@ -23,7 +23,7 @@ pub(crate) struct SnapshotBudget {
     size_bytes: usize,
 }
 
-/// Dropping it frees the bytes.
+/// The room for one snapshot. Dropping it frees the bytes.
 pub(crate) type Reservation = oneshot::Sender<()>;
 
 impl SnapshotBudget {
@@ -65,7 +65,7 @@ mod tests {
 
     use super::*;
 
-    /// The second at which each of so many brokers gets its turn, if each keeps its reservation for `transfer`.
+    /// The second at which each of the `brokers` gets its turn, if each keeps its reservation for `transfer`.
     async fn turns(brokers: usize, size_bytes: usize, transfer: Duration) -> Vec<u64> {
         let budget = SnapshotBudget::new();
         let began = Instant::now();

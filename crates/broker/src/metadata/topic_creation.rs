@@ -118,7 +118,7 @@ impl LoggedFailures {
 struct InFlightTopics(Arc<Mutex<BTreeSet<TopicName>>>);
 
 impl InFlightTopics {
-    /// Returns those of `topics` that are not being created yet, up to the limit.
+    /// Returns the `topics` that are not being created yet, up to the limit.
     fn begin(&self, topics: Vec<CreatableTopic>) -> Vec<CreatableTopic> {
         let mut in_flight = self.0.lock();
         let mut is_new = |topic: &CreatableTopic| {
@@ -304,16 +304,17 @@ impl TopicCreation {
     }
 }
 
-/// The controller refuses a request that is too large as a whole, and a large topology would never get its topics.
+/// Splits the topics into requests. The controller refuses a request that is too large as a whole, and a large topology
+/// would never get its topics.
 fn split_into_requests(topics: Vec<CreatableTopic>) -> Vec<Vec<CreatableTopic>> {
     let mut requests = Vec::<Vec<_>>::new();
     let mut room = 0;
     for topic in topics {
         let record_count =
             1 + topic.configs.len() + usize::try_from(topic.num_partitions).unwrap_or(0);
-        match requests.last_mut().filter(|_| record_count <= room) {
-            Some(request) => request.push(topic),
-            None => {
+        match requests.last_mut() {
+            Some(request) if record_count <= room => request.push(topic),
+            _ => {
                 requests.push(vec![topic]);
                 room = RECORDS_PER_REQUEST_MAX;
             }

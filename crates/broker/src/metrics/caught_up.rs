@@ -27,13 +27,14 @@ pub enum HealthError {
     /// The broker is not in the in-sync replicas of this partition.
     #[error("the replica of {0} is out of sync")]
     ReplicaOutOfSync(TopicPartition),
-    /// The broker is not in the in-sync replicas of this partition, and of so many others.
+    /// The broker is not in the in-sync replicas of this partition, and of this number of others.
     #[error("the replicas of {0} and of {1} more partitions are out of sync")]
     ReplicasOutOfSync(TopicPartition, usize),
 }
 
 /// Names the partitions whose in-sync replicas the broker has yet to join, or returns `None` if there are none. A
-/// partition without a leader has nobody to copy from, and a replica that a reassignment is adding was never in sync.
+/// partition without a leader has no replica to copy from, and a replica that a reassignment is adding was never in
+/// sync.
 ///
 /// For a replica without room, `min_while_full` returns `min.insync.replicas`. Such a replica counts only if producers
 /// would notice the next restart. With a single in-sync replica, all disks may be full, and the brokers must stay

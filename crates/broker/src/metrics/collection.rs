@@ -26,9 +26,9 @@ use crate::state::BrokerState;
 pub(crate) struct Sources {
     pub(crate) environment: Environment,
     pub(crate) controller: ControllerHandle,
-    /// `None` on a node that is only a broker.
+    /// The messages exchanged with other controllers. `None` on a node that is only a broker.
     pub(crate) replica_traffic: Option<Arc<ReplicaTraffic>>,
-    /// `None` on a node that is only a controller.
+    /// The state of the broker. `None` on a node that is only a controller.
     pub(crate) broker: Option<Weak<BrokerState>>,
     pub(crate) servers: Vec<ServerMonitor>,
     pub(crate) errors: Arc<RequestErrors>,
@@ -55,7 +55,7 @@ pub struct NodeMonitor {
 }
 
 impl NodeMonitor {
-    /// Requests are only measured if the node has a listener for metrics.
+    /// Creates the monitor. Requests are only measured if the node has a listener for metrics.
     pub(crate) fn new(sources: Sources, has_listener: bool) -> Self {
         if has_listener {
             sources
@@ -111,7 +111,7 @@ impl NodeMonitor {
             return Err(HealthError::ControllerBehind);
         }
 
-        // With a new disk, it holds a vote that nobody can cast until it has taken the place of its former self.
+        // With a new disk, it holds a vote that cannot be cast until it has taken the place of its former self.
         if self.sources.joins_voters
             && controller
                 .replica_status()
@@ -261,7 +261,8 @@ impl Sources {
     }
 }
 
-/// `None` unless this node is the active controller. A scrape does not wait for one that is stalled.
+/// The number of waiting stops. `None` unless this node is the active controller. A scrape does not wait for one that
+/// is stalled.
 async fn waiting_stops(controller: &ControllerHandle) -> Option<usize> {
     const WAIT_MAX: Duration = Duration::from_millis(500);
 

@@ -13,7 +13,8 @@ use super::*;
 use crate::coordination::lag::{self, LagSum, METRICS_PARTITIONS_MAX, PartitionProgress};
 use crate::state::BrokerState;
 
-/// Without enough in-sync replicas, a coordinator cannot answer. The metrics of groups are then left out.
+/// How long a scrape waits for a coordinator. Without enough in-sync replicas, a coordinator cannot answer. The metrics
+/// of groups are then left out.
 pub(super) const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 pub(super) async fn groups(values: &mut Values, state: &Arc<BrokerState>) {
@@ -104,7 +105,9 @@ pub(super) async fn groups(values: &mut Values, state: &Arc<BrokerState>) {
             let missed = missed
                 .map(PartitionProgress::deleted_unread)
                 .fold(0, i64::saturating_add);
-            deleted.extend((missed > 0).then_some((labels, missed)));
+            if missed > 0 {
+                deleted.push((labels, missed));
+            }
         }
     }
 

@@ -13,7 +13,7 @@ use super::*;
 /// After a longer silence of the source, its last end offset says nothing about the lag.
 const CONTACT_AGE_MAX_MS: i64 = 30_000;
 
-/// Adds nothing in a cluster without mirrors.
+/// Adds the metrics of mirrors, or nothing in a cluster without mirrors.
 pub(super) fn mirrors(values: &mut Values, described: &DescribeMirrorsResponse) {
     if !described.mirrors.is_empty() {
         of_leader(values, &described.topics);

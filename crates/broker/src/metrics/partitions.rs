@@ -49,7 +49,8 @@ impl LeaderPartition {
     }
 }
 
-/// Only an active controller changes an ISR. So unless the broker `has_controller`, what rests on the ISRs is left out.
+/// Adds the metrics of partitions. Only an active controller changes an ISR. So unless the broker `has_controller`,
+/// what rests on the ISRs is left out.
 pub(super) fn partitions(
     values: &mut Values,
     image: &Image,

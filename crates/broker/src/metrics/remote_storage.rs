@@ -15,7 +15,7 @@ const BACKUP_DELAY_MAX: Duration = Duration::from_mins(10);
 #[derive(Debug, Default)]
 pub(crate) struct RemoteSum {
     pub(crate) leaders: i32,
-    /// The leaders that do not know what the bucket has, or how long their other records have waited.
+    /// The number of leaders that do not know what the bucket has, or how long their other records have waited.
     pub(crate) unknown: i32,
     pub(crate) overdue: i32,
     pub(crate) local_bytes: u64,
@@ -102,7 +102,7 @@ pub(crate) fn backups(state: &BrokerState) -> (Option<Duration>, Option<String>)
     (age, problem.or(delay).or(of_tails))
 }
 
-/// Adds nothing on a broker without a bucket.
+/// Adds the metrics of tiered storage, or nothing on a broker without a bucket.
 pub(super) fn remote_storage(values: &mut Values, state: &BrokerState) {
     const COUNTERS: [(&Definition, RemoteCount); 10] = [
         (&REMOTE_COPY_BYTES, RemoteCount::CopyBytes),

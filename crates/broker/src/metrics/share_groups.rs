@@ -25,7 +25,8 @@ use crate::state::BrokerState;
 /// The number of share partitions with metrics of their own. Every one costs the monitoring system several time series.
 const SHARE_PARTITIONS_MAX: usize = 10_000;
 
-/// Every broker finds them, but only a group's coordinator knows the topics whose records have to fit.
+/// The problems of dead-letter topics. Every broker finds them, but only a group's coordinator knows the topics whose
+/// records have to fit.
 fn dead_letter_problems(state: &BrokerState, groups: &[GroupSummary]) -> Vec<(String, Problem)> {
     let image = state.image.load();
     let mut reads = BTreeMap::<_, BTreeSet<_>>::new();
@@ -187,9 +188,8 @@ pub(crate) async fn health(
         group.in_flight += signed(snapshot.acquired);
         group.redeliveries += signed(snapshot.redeliveries);
 
-        if let Some(blockage) = snapshot
-            .blockage
-            .filter(|_| group.blocking_records.len() < blocking_records_max)
+        if let Some(blockage) = snapshot.blockage
+            && group.blocking_records.len() < blocking_records_max
         {
             let topic_name = snapshot.topic.to_string();
             let partition_index = snapshot.partition.0;

@@ -3,7 +3,7 @@
 use super::{TELEMETRY_INSTANCES, TELEMETRY_PUSHES, TELEMETRY_QUEUED, Values};
 use crate::state::BrokerState;
 
-/// Adds nothing for a broker without a collector.
+/// Adds the metrics of client telemetry, or nothing for a broker without a collector.
 pub(super) fn add_telemetry(values: &mut Values, state: &BrokerState) {
     let Some(statistics) = state.telemetry.statistics() else {
         return;

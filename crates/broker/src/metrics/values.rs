@@ -8,9 +8,9 @@ use super::Definition;
 /// One value of a metric.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
-    /// The only value.
+    /// A single number.
     Number(f64),
-    /// For [`Kind::Histogram`](super::Kind::Histogram).
+    /// The value of a [`Kind::Histogram`](super::Kind::Histogram).
     Histogram {
         /// The sum of all observations.
         sum: f64,
@@ -35,7 +35,7 @@ pub struct Sample {
 pub struct Family {
     /// The metric.
     pub definition: &'static Definition,
-    /// Its values.
+    /// The values of the metric.
     pub samples: Vec<Sample>,
 }
 

@@ -12,9 +12,9 @@ use dohle_seams::{Offload, OffloadExt};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-/// The pause between two checks, and the shorter one while moves may end.
-const IDLE_PAUSE: Duration = Duration::from_secs(1);
-const BUSY_PAUSE: Duration = Duration::from_millis(250);
+/// The time between two checks, and the shorter one while moves may end.
+const IDLE_DELAY: Duration = Duration::from_secs(1);
+const BUSY_DELAY: Duration = Duration::from_millis(250);
 
 /// Runs until the quorum stops. Without `auto.balance.enable`, it only concludes the moves that have begun.
 pub(crate) async fn balance(
@@ -60,7 +60,7 @@ pub(crate) async fn balance(
         has_history |= has_work;
 
         if !has_history {
-            sleep(IDLE_PAUSE).await;
+            sleep(IDLE_DELAY).await;
             continue;
         }
 
@@ -98,6 +98,6 @@ pub(crate) async fn balance(
             last_term = None;
         }
 
-        sleep(if is_busy { BUSY_PAUSE } else { IDLE_PAUSE }).await;
+        sleep(if is_busy { BUSY_DELAY } else { IDLE_DELAY }).await;
     }
 }

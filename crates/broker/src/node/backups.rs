@@ -20,11 +20,11 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::metadata::internal_topics::CONSUMER_OFFSETS;
 use crate::state::{BackupStatus, BrokerState};
 
-/// The longest pause while backups are not current.
-const RETRY_PAUSE: Duration = Duration::from_secs(5);
-/// The pause between two looks for late writes to deleted topics doubles up to this.
-const SWEEP_PAUSE_MAX: Duration = Duration::from_hours(24);
-/// So many failed attempts in a row make a finding.
+/// The longest delay between attempts while backups are not current.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+/// The longest delay between two checks for late writes to deleted topics. The delay doubles up to this.
+const SWEEP_DELAY_MAX: Duration = Duration::from_hours(24);
+/// The number of failed attempts in a row that make a finding.
 const LASTING_FAILURES: u64 = 2;
 
 /// The task of a broker with a bucket.
@@ -50,7 +50,7 @@ fn rebuilt_at(image: &Image) -> i64 {
 }
 
 impl Backups {
-    /// `None` on a broker without a bucket.
+    /// Creates the task. Returns `None` on a broker without a bucket.
     pub(super) fn of(state: &BrokerState) -> Option<Self> {
         Some(Self {
             remote_logs: state.remote_logs.clone()?,
@@ -77,7 +77,7 @@ impl Backups {
         let mut written = BTreeSet::new();
         loop {
             let Some(store) = self.remote_logs.writable_store() else {
-                sleep(self.interval.min(RETRY_PAUSE)).await;
+                sleep(self.interval.min(RETRY_DELAY)).await;
                 continue;
             };
 
@@ -107,7 +107,7 @@ impl Backups {
                 has_failed = true;
 
                 // Short failures are usual when leaders change.
-                let lasts = failing_since.get_or_insert(began).elapsed() >= RETRY_PAUSE;
+                let lasts = failing_since.get_or_insert(began).elapsed() >= RETRY_DELAY;
                 if lasts
                     && self
                         .status
@@ -129,7 +129,7 @@ impl Backups {
 
             drop(image);
             sleep(if has_failed {
-                self.interval.min(RETRY_PAUSE)
+                self.interval.min(RETRY_DELAY)
             } else {
                 self.interval
             })
@@ -137,7 +137,7 @@ impl Backups {
         }
     }
 
-    /// What this broker has to back up, each with a number that changes when the duty begins anew.
+    /// What this broker has to back up, each with a number that changes when the duty begins again.
     fn duties(&self, image: &Image) -> BTreeSet<(Subject, i64)> {
         let partitions = image
             .topic(CONSUMER_OFFSETS)
@@ -212,7 +212,7 @@ impl Backups {
 
     async fn sweep_deleted_topics(&self) {
         let mut deletable = self.deletable.subscribe();
-        let mut backoff = Backoff::new(self.interval, SWEEP_PAUSE_MAX);
+        let mut backoff = Backoff::new(self.interval, SWEEP_DELAY_MAX);
         let mut failures = 0;
         loop {
             let has_changed = timeout(backoff.next_pause(), deletable.changed())
@@ -222,7 +222,9 @@ impl Backups {
             let error = self.sweep(&topics).await.err();
             failures = if error.is_some() { failures + 1 } else { 0 };
 
-            if let Some(error) = error.as_ref().filter(|_| failures == LASTING_FAILURES) {
+            if let Some(error) = &error
+                && failures == LASTING_FAILURES
+            {
                 tracing::warn!(%error, "cannot remove a deleted topic from the bucket; retrying");
             }
 
@@ -230,18 +232,20 @@ impl Backups {
                 backoff.reset();
             }
 
-            let lasting = error.filter(|_| failures >= LASTING_FAILURES);
-            self.status.lock().deletion_problem = lasting.map(|error| error.to_string());
+            self.status.lock().deletion_problem = match error {
+                Some(error) if failures >= LASTING_FAILURES => Some(error.to_string()),
+                _ => None,
+            };
         }
     }
 
-    /// Costs one listing if nothing is left of these topics.
+    /// Removes the objects of deleted topics. This costs one listing if nothing is left of them.
     async fn sweep(&self, topics: &BTreeSet<TopicId>) -> Result<(), TieringError> {
-        let Some(store) = self
-            .remote_logs
-            .writable_store()
-            .filter(|_| !topics.is_empty())
-        else {
+        if topics.is_empty() {
+            return Ok(());
+        }
+
+        let Some(store) = self.remote_logs.writable_store() else {
             return Ok(());
         };
 

@@ -104,7 +104,7 @@ pub enum BrokerError {
     /// The logs cannot be opened.
     #[error(transparent)]
     Logs(#[from] StartError),
-    /// Nobody could log in on a listener.
+    /// No client could log in on a listener.
     #[error(transparent)]
     Login(#[from] SaslConfigError),
     /// The settings of the collector for client telemetry cannot be used.
@@ -132,10 +132,10 @@ pub(crate) struct BrokerRole {
     lifecycle: Arc<Lifecycle>,
     server: Server,
     pub(crate) addresses: Vec<(String, SocketAddr)>,
-    /// For the metrics. The requests keep the state alive.
+    /// The state, for the metrics. The requests keep the state alive.
     pub(crate) state: Weak<BrokerState>,
     failures: Failures,
-    /// Aborted when the broker is dropped.
+    /// The background tasks, which are aborted when the broker is dropped.
     tasks: JoinSet<()>,
 }
 
@@ -358,7 +358,7 @@ impl BrokerRole {
     }
 }
 
-/// `image` is the first one that requests see.
+/// Sets up the connections to other brokers. `image` is the first one that requests see.
 fn broker_connections(
     context: &NodeContext,
     controller: ControllerHandle,

@@ -18,9 +18,9 @@ use crate::process::listen::Listen;
 pub struct SettingError {
     /// The property.
     pub name: String,
-    /// Its value.
+    /// The value of the property.
     pub value: String,
-    /// Why it is invalid.
+    /// Why the value is invalid.
     pub reason: String,
 }
 
@@ -111,7 +111,7 @@ pub(crate) fn between_controllers(limits: ConnectionLimits) -> ConnectionLimits 
     }
 }
 
-/// `host1:100,127.0.0.1:200`
+/// Reads the limits of single addresses, which have the form `host1:100,127.0.0.1:200`.
 async fn per_ip_overrides(
     text: &str,
     network: &dyn Listen,
@@ -153,7 +153,7 @@ async fn per_ip_overrides(
     Ok(overrides)
 }
 
-/// `listener.name.NAME.PROPERTY`
+/// Reads the setting `listener.name.NAME.PROPERTY`.
 fn of_listener<T: FromStr>(
     config: &ServerConfig,
     listener: &str,
@@ -176,7 +176,7 @@ fn of_listener<T: FromStr>(
 pub(crate) struct FollowedLimits {
     network: Arc<dyn Listen>,
     effective: Arc<ArcSwap<ServerConfig>>,
-    /// `None` until the server has started.
+    /// The limits of the server. `None` until the server has started.
     server: Mutex<Option<LiveLimits>>,
 }
 

@@ -13,8 +13,8 @@ use dohle_quorum::{ControllerHandle, DeltaSubscription, WayBack};
 use dohle_seams::{Randomness, RandomnessExt};
 use tokio::time::sleep;
 
-/// The pause between two attempts.
-const PAUSE: Duration = Duration::from_millis(500);
+/// The delay between two attempts.
+const DELAY: Duration = Duration::from_millis(500);
 /// How often the image is looked at while no request can be sent. A new cluster refuses rules, users and quotas until
 /// all controllers have registered, and scripts create them as soon as it is ready.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
@@ -124,7 +124,7 @@ async fn register_once(controller: &ControllerHandle, request: &ControllerRegist
                 Err(error) => tracing::debug!(%error, "cannot register this controller yet"),
             }
 
-            sleep(PAUSE).await;
+            sleep(DELAY).await;
         } else {
             sleep(LOOK_INTERVAL).await;
         }

@@ -42,9 +42,9 @@ use crate::state::ControllerState;
 /// partitions.
 const UNCLEAN_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// As in Kafka, so many preferred leaders are elected at once, and further ones after a short pause.
+/// The number of preferred leaders that are elected at once, as in Kafka. Further ones follow after a short delay.
 const ELECTIONS_MAX: usize = 1000;
-const NEXT_ELECTIONS_PAUSE: Duration = Duration::from_millis(10);
+const NEXT_ELECTIONS_DELAY: Duration = Duration::from_millis(10);
 
 /// What a controller needs beside the [`NodeContext`].
 pub(crate) struct ControllerOptions {
@@ -70,7 +70,7 @@ pub enum ControllerError {
     /// The majority of the voters has another founding.
     #[error("{0}")]
     OtherFounding(String),
-    /// Nobody could log in on a listener.
+    /// No client could log in on a listener.
     #[error(transparent)]
     Login(#[from] SaslConfigError),
     /// A listener cannot be opened to connections.
@@ -86,11 +86,11 @@ pub(crate) struct ControllerRole {
     pub(crate) own_host: String,
     /// Identifies this process in the registration of the controller.
     pub(crate) incarnation_id: Uuid,
-    /// `None` without a listener, which the controller of a single node does not need.
+    /// The server. `None` without a listener, which the controller of a single node does not need.
     server: Option<Server>,
     pub(crate) addresses: Vec<(String, SocketAddr)>,
     pub(crate) replica_traffic: Arc<ReplicaTraffic>,
-    /// Aborted when the controller is dropped.
+    /// The background tasks, which are aborted when the controller is dropped.
     _tasks: JoinSet<()>,
 }
 
@@ -376,9 +376,9 @@ async fn restore_preferred_leaders(
     interval: Duration,
     offload: Arc<dyn Offload>,
 ) {
-    let mut pause = interval;
+    let mut delay = interval;
     loop {
-        sleep(std::mem::replace(&mut pause, interval)).await;
+        sleep(std::mem::replace(&mut delay, interval)).await;
 
         let image = controller.image();
         let imbalanced = image.partition_counts().imbalanced;
@@ -413,7 +413,7 @@ async fn restore_preferred_leaders(
         }
 
         if count == ELECTIONS_MAX && controller.image().partition_counts().imbalanced < imbalanced {
-            pause = NEXT_ELECTIONS_PAUSE;
+            delay = NEXT_ELECTIONS_DELAY;
         }
     }
 }

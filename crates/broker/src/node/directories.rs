@@ -22,9 +22,9 @@ pub enum DirectoriesError {
     Foreign {
         /// The directory.
         path: PathBuf,
-        /// The node in its `meta.properties`.
+        /// The node in the directory's `meta.properties`.
         node_id: i32,
-        /// The cluster in its `meta.properties`.
+        /// The cluster in the directory's `meta.properties`.
         cluster_id: String,
     },
 }
@@ -100,7 +100,9 @@ pub(crate) async fn open_directories(
             }
         }
 
-        if let Some(error) = failure.filter(|_| logs.is_empty()) {
+        if let Some(error) = failure
+            && logs.is_empty()
+        {
             return Err(error.into());
         }
 
@@ -132,7 +134,8 @@ pub(crate) async fn has_partitions(environment: &Environment, config: &ServerCon
     let disk = Arc::clone(&environment.disk);
     let log_dirs = config.log_dirs.clone();
 
-    // One that cannot be read may do so. Voters that were formatted together do not wait for it: they ask each other.
+    // A directory that cannot be read may hold some. Voters that were formatted together do not wait for it: they ask
+    // each other.
     let may_be_hidden = !config.founders().is_empty();
     let search = move || {
         log_dirs.iter().any(|path| match disk.list(path) {

@@ -68,7 +68,8 @@ impl DynamicSettings {
         has_changed
     }
 
-    /// Settings that conflict with each other or with the file are not applied: the node keeps its previous ones.
+    /// Updates the effective settings. Settings that conflict with each other or with the file are not applied: the
+    /// node keeps its previous ones.
     fn update(&mut self, image: &Image) -> bool {
         let default = image.broker_overrides(None);
         let own = image.broker_overrides(Some(self.file.node_id));
@@ -178,9 +179,11 @@ fn without_effect(
     after: &BTreeMap<String, String>,
 ) -> Vec<(String, &'static str)> {
     let missing = |(name, value): (&String, &String)| {
-        let property = properties()
-            .find(scope, name)
-            .filter(|_| before.get(name) != Some(value))?;
+        if before.get(name) == Some(value) {
+            return None;
+        }
+
+        let property = properties().find(scope, name)?;
         Some((
             name.clone(),
             property.missing_for(&property.parse(value).ok()?)?,

@@ -33,7 +33,7 @@ pub struct JoinRefused(Vec<Obstacle>);
 /// Looks for obstacles in the broker's own settings.
 ///
 /// # Errors
-/// It has remote storage.
+/// If the broker has remote storage.
 pub(super) fn check_settings(config: &ServerConfig) -> Result<(), JoinRefused> {
     if config.remote_log().system_enable {
         Err(JoinRefused(vec![remote_storage_obstacle()]))
@@ -45,7 +45,7 @@ pub(super) fn check_settings(config: &ServerConfig) -> Result<(), JoinRefused> {
 /// Looks for obstacles in the metadata, and in logs that Kafka has written last. Blocks.
 ///
 /// # Errors
-/// All that there are.
+/// Returns all obstacles that were found.
 pub(super) fn check(
     image: &Image,
     node_id: BrokerId,
@@ -87,7 +87,7 @@ pub(super) fn check(
     }
 }
 
-/// What cannot be read fails when its log is opened.
+/// Looks for a segment in an old format. What cannot be read fails when its log is opened.
 fn old_segment(disk: &dyn Disk, directory: &LogDirectory) -> Option<PathBuf> {
     let partitions = directory.partitions().ok()?;
     partitions
@@ -96,7 +96,7 @@ fn old_segment(disk: &dyn Disk, directory: &LogDirectory) -> Option<PathBuf> {
 }
 
 /// Names this cluster in the folders that Kafka has made for topics which were deleted since it stopped. They are then
-/// set aside, as Kafka would do, instead of being taken for those of another cluster. `image` contains this broker's
+/// set aside, as Kafka would do, instead of being mistaken for those of another cluster. `image` contains this broker's
 /// registration. Blocks.
 pub(super) fn claim_deleted_topics(image: &Image, directories: &[LogDirectory]) {
     for directory in directories {

@@ -89,13 +89,13 @@ pub(crate) async fn register(
             Err(error) => error.to_string(),
         };
 
-        let pause = backoff.next_pause();
-        if Instant::now() + pause >= deadline {
+        let delay = backoff.next_pause();
+        if Instant::now() + delay >= deadline {
             return Err(RegistrationError::TimedOut { broker, last });
         }
 
         tracing::info!(%broker, reason = last, "cannot register yet; retrying");
-        sleep(pause + jitter(RETRY_JITTER, randomness)).await;
+        sleep(delay + jitter(RETRY_JITTER, randomness)).await;
     }
 }
 

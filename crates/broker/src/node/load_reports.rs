@@ -20,8 +20,8 @@ use tokio::time::sleep;
 use crate::node::safe_stop::lacks_api;
 use crate::state::BrokerState;
 
-/// The pause after a controller that takes no reports. Each attempt logs a warning.
-const UNSUPPORTED_PAUSE: Duration = Duration::from_secs(60);
+/// The delay before the next attempt if the controller accepts no reports. Each attempt logs a warning.
+const UNSUPPORTED_DELAY: Duration = Duration::from_secs(60);
 
 /// The log end offsets at the time of a report.
 type LogEnds = BTreeMap<(TopicId, PartitionIndex), i64>;
@@ -68,7 +68,7 @@ pub(crate) async fn report_load(broker: Weak<BrokerState>) {
         }
 
         sleep(if is_unsupported {
-            UNSUPPORTED_PAUSE
+            UNSUPPORTED_DELAY
         } else {
             settings.report_interval()
         })
@@ -79,7 +79,7 @@ pub(crate) async fn report_load(broker: Weak<BrokerState>) {
 /// How many bytes moves may add to a disk. `None` if its size is not known.
 fn room_bytes(directory: &HostedDirectory) -> Option<u64> {
     let space = directory.recent_space();
-    let free_bytes = space.usable_bytes + directory.truncated_sizes().disposable_bytes();
+    let free_bytes = space.usable_bytes + directory.set_aside_sizes().disposable_bytes();
     dohle_controller::room_bytes(space.total_bytes, free_bytes, space.reserve_bytes)
 }
 

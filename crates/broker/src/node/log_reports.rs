@@ -18,13 +18,13 @@ use tokio::time::{sleep, timeout};
 use crate::node::safe_stop::lacks_api;
 
 /// The least time between two reports, to which each partition in them adds a little.
-const PAUSE: Duration = Duration::from_millis(50);
-const PAUSE_PER_PARTITION: Duration = Duration::from_micros(50);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+const DELAY: Duration = Duration::from_millis(50);
+const DELAY_PER_PARTITION: Duration = Duration::from_micros(50);
+const DELAY_MAX: Duration = Duration::from_secs(5);
 /// The time until a report is repeated although the metadata has not changed.
 const REPEAT: Duration = Duration::from_secs(1);
-/// The pause after a controller that takes no reports. Each attempt logs a warning.
-const UNSUPPORTED_PAUSE: Duration = Duration::from_secs(15);
+/// The delay before the next attempt if the controller accepts no reports. Each attempt logs a warning.
+const UNSUPPORTED_DELAY: Duration = Duration::from_secs(15);
 
 /// The topics whose partitions may have lost their leaders.
 #[derive(Debug, Default)]
@@ -68,14 +68,14 @@ impl LogReports {
                 broker_epoch: broker_epoch.0,
                 partitions,
             };
-            let pause = match controller.ask(request).await {
-                Err(error) if lacks_api(&error) => UNSUPPORTED_PAUSE,
+            let delay = match controller.ask(request).await {
+                Err(error) if lacks_api(&error) => UNSUPPORTED_DELAY,
                 // The next report follows anyway.
-                _ => PAUSE_MAX
-                    .min(PAUSE + PAUSE_PER_PARTITION * u32::try_from(count).unwrap_or(u32::MAX)),
+                _ => DELAY_MAX
+                    .min(DELAY + DELAY_PER_PARTITION * u32::try_from(count).unwrap_or(u32::MAX)),
             };
 
-            sleep(pause).await;
+            sleep(delay).await;
 
             if is_complete {
                 let _ = timeout(REPEAT, self.changed.notified()).await;

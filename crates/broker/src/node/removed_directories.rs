@@ -42,12 +42,11 @@ pub(crate) fn check(
         .iter()
         .map(|directory| directory.meta().directory_id)
         .collect();
-    let Some(directory) = before
-        .difference(&now)
-        .next()
-        .copied()
-        .filter(|_| now.is_subset(&before))
-    else {
+    if !now.is_subset(&before) {
+        return Ok(());
+    }
+
+    let Some(directory) = before.difference(&now).next().copied() else {
         return Ok(());
     };
 

@@ -16,8 +16,8 @@ use crate::node::broker_role::BrokerRole;
 use crate::node::controller_role::ControllerRole;
 use crate::state::BrokerState;
 
-/// The pause between two questions.
-const PAUSE: Duration = Duration::from_millis(200);
+/// The delay between two requests for permission to stop.
+const DELAY: Duration = Duration::from_millis(200);
 /// The log says what the node waits for at least this often, and a change of it at most this often.
 const LOG_INTERVAL_MAX: Duration = Duration::from_secs(10);
 const LOG_INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -28,9 +28,9 @@ pub(crate) struct SafeStop {
     timeout: Option<Duration>,
     node_id: BrokerId,
     controller: ControllerHandle,
-    /// Refers to nothing without the broker role.
+    /// The state of the broker. It refers to nothing without the broker role.
     broker: Weak<BrokerState>,
-    /// Zero without the controller role.
+    /// The incarnation id of the controller. It is zero without the controller role.
     controller_incarnation_id: Uuid,
     /// Whether the cluster has founders. Otherwise, a controller can have a vote before it has received the list of
     /// voters.
@@ -62,8 +62,8 @@ impl SafeStop {
     pub(crate) async fn wait(&self) {
         let Some(limit) = self.timeout else { return };
 
-        // Nothing depends on a controller that has yet to join, and before the cluster is founded, nobody could admit
-        // its stop.
+        // Nothing depends on a controller that has yet to join, and before the cluster is founded, no controller could
+        // admit its stop.
         let has_vote = self
             .controller
             .voters()
@@ -117,7 +117,7 @@ impl SafeStop {
                 Err(error) => log.note(&[format!("no active controller answers: {error}")]),
             }
 
-            sleep(PAUSE).await;
+            sleep(DELAY).await;
         }
     }
 

@@ -21,7 +21,7 @@ use crate::outbound::dialer::{Destination, Dialer};
 /// A host and a port.
 pub(crate) type Address = (String, u16);
 
-/// `None` until connecting has ended.
+/// The result of connecting. `None` until connecting has ended.
 type ConnectResult = Option<Result<Client, Arc<io::Error>>>;
 
 #[derive(Debug)]
@@ -42,7 +42,7 @@ impl Entry {
             .is_some_and(|outcome| !outcome.as_ref().is_ok_and(|client| !client.has_ended()))
     }
 
-    /// `None` unless connecting has succeeded.
+    /// The address of the peer. `None` unless connecting has succeeded.
     fn peer_address(&self) -> Option<SocketAddr> {
         self.outcome
             .borrow()
@@ -72,7 +72,7 @@ pub(crate) struct ConnectionPool<P> {
 }
 
 impl<P: Copy + Ord> ConnectionPool<P> {
-    /// Connections are opened and served on `runtime`.
+    /// Creates an empty pool. Connections are opened and served on `runtime`.
     pub(crate) fn new(dialer: Dialer, client_id: String, runtime: Handle) -> Self {
         Self {
             dialer,
@@ -127,7 +127,7 @@ impl<P: Copy + Ord> ConnectionPool<P> {
     /// Returns the open connection, or waits for a new one. Connecting goes on if the caller gives up.
     ///
     /// # Errors
-    /// Those of [`Dialer::dial`], or that the connection was closed meanwhile.
+    /// Returns the errors of [`Dialer::dial`], or that the connection was closed meanwhile.
     pub(crate) async fn client(
         &self,
         destination: Destination,
@@ -179,7 +179,7 @@ impl<P: Copy + Ord> ConnectionPool<P> {
     }
 
     /// Records that a request has timed out. If it was `sent` after another one had, the connection is closed: its
-    /// peer's machine may be gone, which TCP takes minutes to detect. Returns whether it is.
+    /// peer's machine may be gone, which TCP takes minutes to detect. Returns whether the connection was closed.
     pub(crate) fn on_timeout(&self, client: &Client, sent: Instant) -> bool {
         let mut entries = self.entries.lock();
         let Some(entry) = entries.values_mut().find(|entry| entry.holds(client)) else {

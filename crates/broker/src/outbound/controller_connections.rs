@@ -9,10 +9,10 @@
 //! that a topic exists. Whatever changes a state that others may have changed in the meantime contains the epoch that
 //! it is based on.
 //!
-//! The controllers may be Apache Kafka's, and may change their kind at any time. Each connection tells its kind when it
-//! is opened. Only the follower of the metadata looks for Kafka's leader. Other requests wait until it has found one,
-//! as those of Kafka's brokers do: a controller that is not active logs a stack trace for a heartbeat. They take their
-//! form in [`kafka_controllers`].
+//! The controllers may be Apache Kafka's, and may change their kind at any time. Each connection reports its kind when
+//! it is opened. Only the follower of the metadata looks for Kafka's leader. Other requests wait until it has found
+//! one, as those of Kafka's brokers do: a controller that is not active logs a stack trace for a heartbeat. They take
+//! their form in [`kafka_controllers`].
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -108,7 +108,7 @@ fn must_not_be_repeated(api_key: ApiKey) -> bool {
 /// What has become of the earlier attempts to send a request.
 #[derive(Default)]
 struct Attempts {
-    /// Whether a controller may have carried out one of them without an answer.
+    /// Whether a controller may have carried out one of the attempts without an answer.
     has_unanswered: bool,
 }
 
@@ -162,11 +162,13 @@ struct Location {
 }
 
 impl Location {
-    /// Returns whether that is a change.
+    /// Sets the active controller. Returns whether that is a change.
     fn set_active(&mut self, active: Option<Address>) -> bool {
         let is_change = self.active != active;
         if is_change {
-            (self.active, self.is_confirmed, self.changes) = (active, false, self.changes + 1);
+            self.active = active;
+            self.is_confirmed = false;
+            self.changes += 1;
         }
         is_change
     }
@@ -188,7 +190,7 @@ impl Location {
 struct Route {
     address: Address,
     client: Client,
-    /// `None` until the controller has been asked on this connection.
+    /// The `node.id` of the controller. `None` until the controller has been asked on this connection.
     controller_id: Option<i32>,
     known: Location,
 }
@@ -214,17 +216,19 @@ impl Route {
 pub(crate) struct ControllerConnections {
     /// Hosts and ports of the controllers. Empty on a node that is its whole cluster.
     addresses: Vec<Address>,
-    /// Those of the voters, as far as this node knows the quorum. They may have moved since the file was written.
+    /// The addresses of the voters, as far as this node knows the quorum. They may have moved since the file was
+    /// written.
     voters: Mutex<Vec<Address>>,
     pool: ConnectionPool<Purpose>,
     location: watch::Sender<Location>,
-    /// A controller that has been converted takes no part in what remains of Kafka's quorum.
+    /// Whether requests may go to Kafka's controllers. A controller that has been converted takes no part in what
+    /// remains of Kafka's quorum.
     may_ask_kafka: bool,
     founding: OnceLock<OwnFounding>,
 }
 
 impl ControllerConnections {
-    /// Connections are opened by the first request that needs them, and served on `runtime`.
+    /// Creates the link. Connections are opened by the first request that needs them, and served on `runtime`.
     pub(crate) fn new(
         dialer: Dialer,
         addresses: Vec<Address>,
@@ -281,7 +285,7 @@ impl ControllerConnections {
             .get()
             .map_or(FoundingState::Empty, OwnFounding::get);
 
-        // A controller tells its founding when the connection opens. One that had none then may have any by now.
+        // A controller reports its founding when the connection opens. One that had none then may have any by now.
         let is_undecided = |told| own.has_metadata() && told == FoundingState::Empty;
         if is_undecided(told) {
             self.pool.close(&client);
@@ -327,7 +331,7 @@ impl ControllerConnections {
                     }
                     Ok(Some((Err(error), _))) => reason = error,
                     Ok(None) => return Err(QuorumError::Unreachable(reason)),
-                    // Those that have refused may accept by now.
+                    // The controllers that have refused may accept by now.
                     Err(_) if is_last => continue 'again,
                     Err(_) => {}
                 }
@@ -454,7 +458,7 @@ impl ControllerConnections {
             biased;
             answer = answer => Some(answer),
             () = outdated => {
-                // A later request would wait behind this one.
+                // A later request would wait for this one.
                 self.pool.close(client);
                 None
             }
@@ -549,14 +553,14 @@ impl ControllerConnections {
         let mut redirections = 0;
         let mut backoff = Backoff::new(UNTIL_ELECTED, UNTIL_ELECTED_MAX);
 
-        // Pauses before the next attempt, or returns the error if no time is left for one.
+        // Waits before the next attempt, or returns the error if no time is left for one.
         let mut wait_or = async |error: QuorumError| {
-            let pause = backoff.next_pause();
-            if Instant::now() + pause >= deadline {
+            let delay = backoff.next_pause();
+            if Instant::now() + delay >= deadline {
                 return Err(error);
             }
 
-            sleep(pause).await;
+            sleep(delay).await;
             Ok(())
         };
 
@@ -584,7 +588,11 @@ impl ControllerConnections {
             };
 
             let is_kafkas = route.client.is_kafkas_controller();
-            let substitute = for_kafka.filter(|_| is_kafkas && self.may_ask_kafka);
+            let substitute = if is_kafkas && self.may_ask_kafka {
+                for_kafka
+            } else {
+                None
+            };
             if is_kafkas && substitute.is_none() && !self.may_send_to_kafka(&route) {
                 redirections += 1;
                 self.pool.on_refusal(&route.address, connection);
@@ -800,7 +808,8 @@ impl ControllerLink for ControllerConnections {
                 return false;
             }
 
-            (location.leader, location.signs) = (Some(address.clone()), location.signs + 1);
+            location.leader = Some(address.clone());
+            location.signs += 1;
             location.set_active(Some(address));
             true
         });

@@ -25,11 +25,11 @@ use crate::settings::sasl::SaslConfigError;
 pub(crate) enum Destination {
     /// The listener that brokers have for each other, on the broker with this id.
     Broker(BrokerId),
-    /// The same on a broker of Apache Kafka.
+    /// The listener that brokers have for each other, on a broker of Apache Kafka.
     KafkaBroker(BrokerId),
     /// A listener of any controller of this cluster.
     Controller,
-    /// The same on the controller with this `node.id`.
+    /// A listener of the controller with this `node.id`.
     Replica(i32),
 }
 
@@ -49,7 +49,8 @@ pub(crate) struct Dialer {
     network: Arc<dyn Connect>,
     connector: Arc<Connector>,
     oauth: OAuthContext,
-    /// `None` without the broker role: a controller only probes brokers, and so needs no account for them.
+    /// How connections to brokers are secured. `None` without the broker role: a controller only probes brokers, and so
+    /// needs no account for them.
     to_brokers: Option<Arc<ListenerSecurity>>,
     to_controllers: Arc<ListenerSecurity>,
     setup_timeouts: Arc<SetupTimeouts>,
@@ -65,7 +66,7 @@ struct ListenerSecurity {
 }
 
 impl ListenerSecurity {
-    /// `mechanism` is the property with the SASL mechanism.
+    /// Reads the settings of a listener. `mechanism` is the property with the SASL mechanism.
     fn new(
         config: &ServerConfig,
         listener: &str,

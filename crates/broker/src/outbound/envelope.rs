@@ -62,8 +62,8 @@ pub(super) async fn forward(
     }
 }
 
-/// The controller concludes from the version whether it may refuse a request that exceeds the quota of mutations
-/// (KIP-599).
+/// The last version of a request without errors for quotas. The controller concludes from the version whether it may
+/// refuse a request that exceeds the quota of mutations (KIP-599).
 fn last_without_quota_errors(call: &ControllerCall) -> i16 {
     match call.api_key {
         ApiKey::CreateTopics => 5,

@@ -34,7 +34,7 @@ impl<T, R> fmt::Debug for GatheredCalls<T, R> {
 }
 
 impl<T: Send + 'static, R: Send + 'static> GatheredCalls<T, R> {
-    /// `send` sends calls, and runs on `runtime`.
+    /// Creates the queues. `send` sends calls, and runs on `runtime`.
     pub(crate) fn new(
         runtime: Handle,
         send: impl Fn(BrokerId, Vec<T>) -> BoxFuture<'static, Vec<R>> + Send + Sync + 'static,

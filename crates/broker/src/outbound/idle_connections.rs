@@ -14,7 +14,7 @@ use dohle_network::Client;
 pub(crate) struct Target {
     pub(crate) broker: BrokerId,
     pub(crate) lane: usize,
-    /// That of the broker's registration when the request began. `None` if it had none.
+    /// The epoch of the broker's registration when the request began. `None` if it had none.
     pub(crate) epoch: Option<BrokerEpoch>,
 }
 
@@ -49,7 +49,7 @@ impl IdleConnections {
             });
     }
 
-    /// Keeps a connection that nobody waits for any more, unless there is one already.
+    /// Keeps a connection that no request waits for any more, unless there is one already.
     pub(crate) fn offer(&mut self, target: Target, client: Client) {
         let kept = self.take(target).unwrap_or(client);
         self.put(target, kept);

@@ -89,8 +89,8 @@ fn has_not_controller<R: Message>(answer: &ClientResponse) -> Result<bool, Decod
     Ok(is_found)
 }
 
-/// Dohle's controllers fill in an empty host. Kafka's active controller fails at one and resigns, and so would each
-/// successor.
+/// Checks that each listener of a registration has a host. Dohle's controllers fill in an empty host. Kafka's active
+/// controller fails at one and resigns, and so would each successor.
 fn check_hosts(registration: &BrokerRegistrationRequest) -> Result<(), CallError> {
     match registration
         .listeners

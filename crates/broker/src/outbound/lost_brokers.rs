@@ -26,11 +26,11 @@ use crate::outbound::reachable_brokers::ReachableBrokers;
 
 /// The number of refused connections in a row that prove the death of a process.
 const REFUSALS: u32 = 2;
-/// The number of connection attempts before a pause.
+/// The number of connection attempts before a longer delay.
 const ATTEMPTS_MAX: u32 = 6;
 /// The time between connection attempts.
 const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(20);
-/// The longest pause between such attempts.
+/// The longest delay between connection attempts.
 const BETWEEN_ATTEMPTS_MAX: Duration = Duration::from_millis(500);
 /// The time for brokers to connect to a new active controller before it checks whether they live.
 const UNTIL_CONNECTED: Duration = Duration::from_millis(100);
@@ -114,8 +114,8 @@ impl LostBrokers {
         }
     }
 
-    /// Fences the previous process of a broker that registers anew, if its connection has ended and the new process has
-    /// its log directories. Otherwise the new one would wait for the old session.
+    /// Fences the previous process of a broker that registers again, if its connection has ended and the new process
+    /// has its log directories. Otherwise the new one would wait for the old session.
     pub(crate) async fn on_registration(&self, request: &BrokerRegistrationRequest) {
         let broker = BrokerId(request.broker_id);
         let known = self.known.lock().get(&broker).copied();
@@ -145,8 +145,8 @@ impl LostBrokers {
         }
     }
 
-    /// Looks for dead brokers whenever this node becomes the active controller. Nobody has watched their connections
-    /// for it, and their sessions begin anew.
+    /// Looks for dead brokers whenever this node becomes the active controller. Their connections were not watched
+    /// for it, and their sessions begin again.
     pub(crate) async fn check_after_elections(
         self: Arc<Self>,
         own: BrokerId,

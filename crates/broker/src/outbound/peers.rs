@@ -34,7 +34,7 @@ use crate::outbound::suspected_brokers::SuspectedBrokers;
 /// How long a broker may take to accept a connection that only tests it.
 const PROBE_MAX: Duration = Duration::from_secs(1);
 
-/// Replicas use the lanes from 0 on.
+/// The lane of the requests for lag. Replicas use the lanes from 0 on.
 const LAG_LANE: usize = usize::MAX;
 const MARKER_LANE: usize = usize::MAX - 1;
 const VERIFICATION_LANE: usize = usize::MAX - 2;
@@ -47,7 +47,7 @@ const REPAIR_LANE: usize = usize::MAX - 6;
 #[derive(Clone, Debug)]
 pub(crate) struct Routes {
     pub(crate) dialer: Dialer,
-    /// Contains the addresses of the other brokers.
+    /// The metadata, which contains the addresses of the other brokers.
     pub(crate) image: Arc<ArcSwap<Image>>,
     pub(crate) listener_name: String,
 }

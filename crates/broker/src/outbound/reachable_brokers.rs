@@ -33,7 +33,7 @@ const ATTEMPT_MAX: Duration = Duration::from_millis(500);
 #[derive(Clone, Copy, Debug)]
 struct Registration {
     epoch: BrokerEpoch,
-    /// The address at which it has accepted a connection.
+    /// The address at which the broker has accepted a connection.
     address: Option<SocketAddr>,
 }
 
@@ -49,7 +49,7 @@ pub(crate) struct ReachableBrokers {
 }
 
 impl ReachableBrokers {
-    /// `own` is the id of this node, which may be a broker, too.
+    /// Starts without any broker. `own` is the id of this node, which may be a broker, too.
     pub(crate) fn new(
         own: BrokerId,
         dialer: Dialer,

@@ -41,7 +41,7 @@ pub(crate) struct ReplicaConnections {
 }
 
 impl ReplicaConnections {
-    /// Connections are opened by the first message that needs them, and served on `runtime`.
+    /// Starts without connections. They are opened by the first message that needs them, and served on `runtime`.
     pub(crate) fn new(dialer: Dialer, client_id: String, runtime: Handle) -> Self {
         Self {
             pool: ConnectionPool::new(dialer, client_id, runtime),
@@ -108,7 +108,7 @@ impl ReplicaLink for ReplicaConnections {
             let response: ConsensusResponse =
                 answer.decode().map_err(|error| unreachable(&error))?;
 
-            // A controller of an earlier release tells only now that it is another one.
+            // A controller of an earlier release reveals only now that it is another one.
             if MISROUTED
                 .iter()
                 .any(|error| error.code() == response.error_code)

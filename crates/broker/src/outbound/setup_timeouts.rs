@@ -15,7 +15,7 @@ use crate::outbound::connection_pool::Address;
 pub(super) struct SetupTimeouts {
     initial: Duration,
     max: Duration,
-    /// Only the addresses with a timeout since their last connection.
+    /// The raised limits, only of the addresses with a timeout since their last connection.
     raised: Mutex<BTreeMap<Address, Duration>>,
 }
 

@@ -28,7 +28,7 @@ pub(crate) const HOLD_MAX: Duration = Duration::from_millis(250);
 pub(crate) const DECISION_MAX: Duration = Duration::from_secs(2);
 /// How long this broker waits at first before it tries again to connect to a suspected one.
 const CHECK_FIRST: Duration = Duration::from_millis(100);
-/// The longest time between such attempts.
+/// The longest time between attempts to connect to a suspected broker.
 const CHECK_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug)]
@@ -59,8 +59,8 @@ impl SuspectedBrokers {
         }
     }
 
-    /// A broker has closed a connection, or refuses them. The time counts from the first sign. Returns whether this is
-    /// the first one; the caller must then [`check`](Self::check) the broker.
+    /// Records that a broker has closed a connection, or refuses them. The time counts from the first sign. Returns
+    /// whether this is the first one; the caller must then [`check`](Self::check) the broker.
     pub(crate) fn suspect(&self, broker: &BrokerImage) -> bool {
         let suspicion = Suspicion {
             epoch: broker.epoch,
@@ -130,7 +130,7 @@ impl SuspectedBrokers {
         }
     }
 
-    /// A broker has accepted a connection.
+    /// Records that a broker has accepted a connection.
     pub(crate) fn accepts(&self, broker: &BrokerImage) {
         self.reached.lock().insert(broker.id, broker.epoch);
         if !self.is_empty() {

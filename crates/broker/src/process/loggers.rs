@@ -101,7 +101,11 @@ impl RememberedLevels {
 
 impl Loggers for RememberedLevels {
     fn levels(&self) -> BTreeMap<String, LogLevel> {
-        let (root, own) = (*self.root.lock(), self.own.lock());
+        let root_guard = self.root.lock();
+        let own = self.own.lock();
+        let root = *root_guard;
+        drop(root_guard);
+
         let below = self
             .names
             .iter()

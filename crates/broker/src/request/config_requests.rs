@@ -1,5 +1,5 @@
 //! The broker's part in requests that change settings. It rejects invalid requests, validates its own settings, which
-//! nobody else can do, and changes the levels of its loggers. The rest goes to the controller.
+//! no other node can do, and changes the levels of its loggers. The rest goes to the controller.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,9 +26,9 @@ pub(crate) type AlterConfigError = (ErrorCode, Option<String>);
 /// The remaining work for a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// The controller processes it.
+    /// The controller processes the resource.
     Forward,
-    /// Already processed.
+    /// This broker has already processed the resource.
     Done,
 }
 

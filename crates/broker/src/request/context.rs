@@ -72,7 +72,7 @@ pub(crate) struct RequestContext<'a> {
     pub(crate) access: Option<Access>,
     /// Counts the request against the quotas of its client.
     pub(crate) meter: Meter,
-    /// `None` if the request never waits for memory.
+    /// The request's part in the memory budget. `None` if the request never waits for memory.
     pub(crate) admission: Option<&'a Admission<'a>>,
 }
 
@@ -173,11 +173,11 @@ impl RequestContext<'_> {
     /// Finds a hosted topic by its id. A new topic is hosted before it is in the image, where the ACLs find its name.
     /// With an authorizer it is unknown until then.
     pub(crate) fn hosted_by_id(&self, id: TopicId) -> Option<Arc<HostedTopic>> {
-        let is_authorized = self.access.is_none() || self.image.topic_by_id(id).is_some();
-        self.broker
-            .replicas
-            .topic_by_id(id)
-            .filter(|_| is_authorized)
+        if self.access.is_some() && self.image.topic_by_id(id).is_none() {
+            return None;
+        }
+
+        self.broker.replicas.topic_by_id(id)
     }
 
     /// Finds a hosted partition by topic id.

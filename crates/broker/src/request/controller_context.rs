@@ -37,8 +37,8 @@ pub(crate) struct ControllerContext<'a> {
     pub(crate) access: Option<Access>,
     /// Whether an authorizer has checked the request before this node had any metadata.
     pub(crate) precedes_metadata: bool,
-    /// `None` on the connection of a node, which is never muted: the client's broker passes on the delay in a
-    /// response.
+    /// Counts the request against quotas. `None` on the connection of a node, which is never muted: the client's broker
+    /// passes on the delay in a response.
     pub(crate) meter: Option<Meter>,
     pub(crate) key: ApiKey,
     pub(crate) version: i16,

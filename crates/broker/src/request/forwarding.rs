@@ -16,11 +16,11 @@ pub(crate) fn denial_by_own_controller<Q: Api>(
     request: &mut Q,
 ) -> Option<Q::Response> {
     let controller = &context.broker.controller;
-    let authorizer = context
-        .broker
-        .authorizer
-        .clone()
-        .filter(|_| controller.link().is_none())?;
+    let authorizer = context.broker.authorizer.clone()?;
+    if controller.link().is_some() {
+        return None;
+    }
+
     let access = Access::at_controller(authorizer, controller.image(), &context.client(), Q::KEY);
     match request.authorize(&access, context.header.api_version) {
         Authorization::Denied(response) => Some(response),

@@ -5,7 +5,8 @@
 
 use std::collections::BTreeMap;
 
-/// A client that names something twice by accident still gets the response of Kafka.
+/// How often the same name is answered. A client that names something twice by accident still gets the response of
+/// Kafka.
 const MENTIONS_MAX: u8 = 2;
 
 /// How often a request has named each key so far.

@@ -73,12 +73,12 @@ pub(crate) fn malformed(header: &RequestHeader, key: ApiKey, why: &dyn Display) 
     }
 }
 
-/// A time as a field of a response has it.
+/// Converts a duration to the milliseconds in a field of a response.
 pub(crate) fn milliseconds_field(time: Duration) -> i64 {
     i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// A counter as a field of a response has it.
+/// Converts a counter to a field of a response.
 pub(crate) fn count_field(count: u64) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }

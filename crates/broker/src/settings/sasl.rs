@@ -6,7 +6,7 @@ use dohle_oauth::{Settings, SettingsError};
 use dohle_security::SaslMechanism;
 use dohle_security::jaas::{LoginModule, parse_module};
 
-/// A setting with which nobody could log in.
+/// A setting with which no client or node could log in.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct SaslConfigError(pub(crate) String);

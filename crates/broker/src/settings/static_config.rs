@@ -22,7 +22,7 @@ pub(crate) struct StaticConfig {
     pub(crate) fetch_max_bytes: i32,
     pub(crate) max_request_partition_size_limit: i32,
     pub(crate) group_coordinator_rebalance_protocols: Vec<String>,
-    /// `None` if the memory has no limit.
+    /// The budgets for memory. `None` if the memory has no limit.
     pub(crate) memory_budget: Option<MemoryBudget>,
     as_started: Arc<ServerConfig>,
 }

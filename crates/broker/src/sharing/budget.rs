@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 /// The error for a share partition that there is no room to load. Clients ask again, and do not tell their application.
 pub(crate) const NO_ROOM: ErrorCode = ErrorCode::ReplicaNotAvailable;
-/// So many ranges of each window are not counted, so that no group can stop the others.
+/// The number of ranges of each window that are not counted, so that no group can stop the others.
 const FREE_RANGES: usize = 16;
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -53,11 +53,10 @@ impl ShareBudget {
 
     /// Counts a further share partition, or returns [`NO_ROOM`].
     pub(super) fn load(&self) -> Result<(), ErrorCode> {
+        let increment = |count: usize| (count < self.loaded_max).then_some(count + 1);
         if self
             .loaded
-            .fetch_update(Relaxed, Relaxed, |count| {
-                (count < self.loaded_max).then_some(count + 1)
-            })
+            .fetch_update(Relaxed, Relaxed, increment)
             .is_err()
         {
             self.warn(
@@ -75,7 +74,7 @@ impl ShareBudget {
         self.loaded.fetch_add(1, Relaxed);
     }
 
-    /// Frees the room of a share partition for which so many ranges are counted.
+    /// Frees the room of a share partition for which this number of `ranges` are counted.
     pub(super) fn unload(&self, ranges: usize) {
         self.loaded.fetch_sub(1, Relaxed);
         self.recount_ranges(ranges, 0);
@@ -93,8 +92,8 @@ impl ShareBudget {
         }
     }
 
-    /// How many records may be acquired in a window for which so many ranges are counted. An idle window always
-    /// delivers a few, because nothing else would make it smaller.
+    /// How many records may be acquired in a window for which this number of `ranges` are counted. An idle window
+    /// always delivers a few, because nothing else would make it smaller.
     pub(super) fn acquirable(&self, ranges: usize, is_idle: impl FnOnce() -> bool) -> usize {
         let shared = self.ranges_max.saturating_sub(self.ranges.load(Relaxed));
         let room = shared + FREE_RANGES.saturating_sub(ranges);

@@ -51,11 +51,11 @@ const READ_BYTES_PER_RECORD: usize = 1024;
 /// How long a read or a commit may take. It is longer than a broker's session, so that a dead follower causes no
 /// duplicates.
 const STEP_TIMEOUT: Duration = Duration::from_secs(15);
-/// The pause after the first transient error. It doubles with each further one.
+/// The delay after the first transient error. It doubles with each further one.
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
-/// The longest pause. A write that reaches it logs a warning.
+/// The longest delay. A write that reaches it logs a warning.
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
-/// With counts for this many groups, those of groups that no longer have a dead-letter topic are dropped.
+/// The number of groups with counts at which the counts of groups that no longer have a dead-letter topic are dropped.
 const COUNTED_GROUPS_MAX: usize = 10_000;
 
 /// The records of one share partition that wait for their dead letters.
@@ -64,7 +64,7 @@ pub(crate) struct DeadLetters {
     pub(crate) group_id: Arc<str>,
     /// The partition with the original records, which this broker leads.
     pub(crate) source: Arc<Partition>,
-    /// In ascending order, without overlaps.
+    /// The offsets, in ascending order, without overlaps.
     pub(crate) ranges: Vec<DeadLetterRange>,
 }
 
@@ -76,10 +76,8 @@ impl DeadLetters {
             .partition_point(|range| range.last_offset <= offset);
         let mut taken: Vec<_> = self.ranges.drain(..complete).collect();
 
-        if let Some(split) = self
-            .ranges
-            .first_mut()
-            .filter(|range| range.first_offset <= offset)
+        if let Some(split) = self.ranges.first_mut()
+            && split.first_offset <= offset
         {
             taken.push(DeadLetterRange {
                 last_offset: offset,
@@ -108,7 +106,7 @@ pub(crate) struct DeadLetterCounts {
 /// Why an attempt has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum WriteError {
-    /// A later attempt may succeed without anybody changing a setting.
+    /// A later attempt may succeed without any change of a setting.
     Transient(String),
     /// The letters are given up.
     Permanent(String),
@@ -149,7 +147,7 @@ pub(crate) struct DeadLetterQueueOptions {
     /// The broker's settings including dynamic overrides.
     pub(crate) effective: Arc<ArcSwap<ServerConfig>>,
     pub(crate) replicas: Arc<ReplicaManager>,
-    /// Reaches other leaders and the controller, and has the metadata.
+    /// The connections to other leaders and to the controller, which also have the metadata.
     pub(crate) peers: Arc<BrokerConnections>,
     pub(crate) clock: Arc<dyn WallClock>,
     pub(crate) offload: Arc<dyn Offload>,
@@ -211,6 +209,7 @@ impl DeadLetterQueue {
         let leadership = letters.source.leading_since().ok_or(LeadershipEnded)?;
         let started = Instant::now();
         let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
+
         while let Some(last_offset) = letters.ranges.last().map(|range| range.last_offset) {
             if letters.source.leading_since() != Some(leadership) {
                 return Err(LeadershipEnded);
@@ -220,9 +219,10 @@ impl DeadLetterQueue {
                 .attempt(&letters, started)
                 .await
                 .unwrap_or_else(|error| (last_offset, 0, Err(error)));
+
             if let Err(WriteError::Transient(reason)) = &result {
                 let has_warned = backoff.has_reached_max();
-                let pause = backoff.next_pause();
+                let delay = backoff.next_pause();
 
                 if backoff.has_reached_max() && !has_warned {
                     let group = &letters.group_id;
@@ -230,7 +230,7 @@ impl DeadLetterQueue {
                     tracing::warn!(%group, %source, reason, "cannot write dead letters yet");
                 }
 
-                sleep(pause).await;
+                sleep(delay).await;
                 continue;
             }
 
@@ -308,27 +308,27 @@ impl DeadLetterQueue {
         let _of_broker = self.attempts.acquire().await.expect("never closed");
         let batch = self.build(letters, &target).await?;
 
-        Ok((
-            batch.last_offset,
-            batch.omitted,
-            self.produce(letters, &target, batch).await,
-        ))
+        let last_offset = batch.last_offset;
+        let omitted = batch.omitted;
+        let result = self.produce(letters, &target, batch).await;
+        Ok((last_offset, omitted, result))
     }
 
     fn permits_of(&self, target: &Target) -> Arc<Semaphore> {
         let mut targets = self.targets.lock();
         let key = (target.topic_id, target.partition);
-        targets
-            .get(&key)
-            .and_then(Weak::upgrade)
-            .unwrap_or_else(|| {
-                let permits = Arc::new(Semaphore::new(ATTEMPTS_PER_TARGET_MAX));
-                targets.retain(|_, permits| permits.strong_count() > 0);
-                targets.insert(key, Arc::downgrade(&permits));
-                permits
-            })
+        if let Some(permits) = targets.get(&key).and_then(Weak::upgrade) {
+            return permits;
+        }
+
+        let permits = Arc::new(Semaphore::new(ATTEMPTS_PER_TARGET_MAX));
+        targets.retain(|_, permits| permits.strong_count() > 0);
+        targets.insert(key, Arc::downgrade(&permits));
+        permits
     }
 
+    /// Builds the next batch of letters. Reads their records if they are copied, or if compaction may have removed
+    /// them.
     async fn build(
         &self,
         letters: &DeadLetters,
@@ -370,7 +370,7 @@ impl DeadLetterQueue {
             ..originals
         };
 
-        // Taken after the read, so that a slow disk does not delay the letters from others.
+        // The permit is taken after the read, so that a slow disk does not delay the letters from others.
         let permit = Arc::clone(&self.copying)
             .acquire_owned()
             .await
@@ -389,11 +389,11 @@ impl DeadLetterQueue {
             timeout_ms: timeout_ms(),
             ..CreateTopicsRequest::default()
         };
+
         let response = self.options.peers.controller.ask(request).await;
-        for result in response
-            .map_err(|error| WriteError::Transient(error.to_string()))?
-            .topics
-        {
+        let response = response.map_err(|error| WriteError::Transient(error.to_string()))?;
+
+        for result in response.topics {
             if result.error_code == ErrorCode::InvalidReplicationFactor.code()
                 && started.elapsed() < BROKERS_WAIT_MAX
             {
@@ -432,6 +432,7 @@ impl DeadLetterQueue {
         } else {
             self.send_to_leader(target, bytes).await
         };
+
         self.count(&letters.group_id, |counts| {
             counts.produce_requests += 1;
             counts.failed_produce_requests += u64::from(result.is_err());
@@ -464,12 +465,8 @@ impl DeadLetterQueue {
         let now_ms = self.options.clock.now_ms();
 
         // The topic's codec may require that the batch is compressed.
-        let batch = match self
-            .options
-            .offload
-            .run(move || validate(batch, &rules, now_ms))
-            .await
-        {
+        let offload = &self.options.offload;
+        let batch = match offload.run(move || validate(batch, &rules, now_ms)).await {
             Ok(batch) => batch,
             Err(error) => return WriteError::check(error.code.code(), Some(&error.message)),
         };
@@ -512,10 +509,9 @@ impl DeadLetterQueue {
             .await;
         let ProduceResponse { responses, .. } =
             response.map_err(|error| WriteError::Transient(error.to_string()))?;
-        match responses
-            .first()
-            .and_then(|topic| topic.partition_responses.first())
-        {
+
+        let first_topic = responses.first();
+        match first_topic.and_then(|topic| topic.partition_responses.first()) {
             Some(result) if result.error_code == ErrorCode::TopicAuthorizationFailed.code() => {
                 let Target { leader, topic, .. } = target;
                 Err(WriteError::Permanent(format!(
@@ -548,13 +544,11 @@ fn read_originals(
         .last()
         .and_then(|range| usize::try_from(range.last_offset.0 - first.0 + 1).ok())
         .unwrap_or(0);
-    let batches = match read_records(
-        source,
-        first,
-        count
-            .saturating_mul(READ_BYTES_PER_RECORD)
-            .min(BATCH_BYTES_MAX),
-    ) {
+    let max_bytes = count
+        .saturating_mul(READ_BYTES_PER_RECORD)
+        .min(BATCH_BYTES_MAX);
+
+    let batches = match read_records(source, first, max_bytes) {
         Ok(batches) => batches,
         Err(PartitionError::Read(ReadError::Storage { source: cause, .. }))
             if Fault::of(&cause) == Fault::Shortage =>

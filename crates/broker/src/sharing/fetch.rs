@@ -59,13 +59,14 @@ impl Fetched {
 
 struct Target {
     share: Arc<SharePartition>,
-    /// `None` while the partition could not be asked for records. Kafka leaves it out of the response then.
+    /// What the request has found. `None` while the partition could not be asked for records. Kafka leaves it out of
+    /// the response then.
     fetched: Option<Fetched>,
-    /// Whether its disk has not answered in time, or its records are in the bucket.
+    /// Whether the partition's disk has not answered in time, or its records are in the bucket.
     is_skipped: bool,
-    /// Whether the end of a download wakes the request, which then looks at it again.
+    /// Whether the end of a download wakes the request, which then looks at the partition again.
     awaits_downloads: bool,
-    /// Whether the last look has found nothing to acquire, so that it may become idle.
+    /// Whether the last look has found nothing to acquire, so that the partition may become idle.
     is_quiet: bool,
 }
 
@@ -114,10 +115,10 @@ pub(crate) struct ShareFetch {
     meter: Meter,
     /// When the client should ask again, if its quota had no room.
     quota_delay: Duration,
-    /// Whether it may still wait for the leases of partitions. It does so once, and also beyond its deadline, or a
-    /// client that asks seldom would never get their records.
+    /// Whether the request may still wait for the leases of partitions. It does so once, and also beyond its deadline,
+    /// or a client that asks seldom would never get their records.
     may_await_lease: bool,
-    /// Whether it has acquired the last delivery of a record. Other records would share its fate if it fails.
+    /// Whether the request has acquired the last delivery of a record. Other records would share its fate if it fails.
     has_last_delivery: bool,
 }
 
@@ -147,7 +148,7 @@ impl ShareFetch {
         }
     }
 
-    /// Makes it respond with the records that there are now.
+    /// Makes the request respond with the records that there are now.
     pub(crate) fn forgo_waiting(&mut self) {
         self.limits.deadline = Instant::now();
         self.may_await_lease = false;
@@ -181,7 +182,9 @@ impl ShareFetch {
                 () = tokio::task::yield_now(), if step == Step::LookAgain => {}
                 () = self.waiter.woken(), if step == Step::Wait => {}
                 Some(()) = OptionFuture::from(self.downloads.as_ref().map(PartitionWatch::woken)) => {
-                    self.targets.iter_mut().for_each(|target| target.is_skipped &= !target.awaits_downloads);
+                    for target in &mut self.targets {
+                        target.is_skipped &= !target.awaits_downloads;
+                    }
                 }
                 () = sleep_until(self.limits.deadline) => if step == Step::Wait && self.limits.min_bytes <= 1 {
                     break;
@@ -190,9 +193,9 @@ impl ShareFetch {
         }
 
         self.leave();
-        let fetched = Vec::with_capacity(self.targets.len());
+
         let mut findings = Findings {
-            fetched,
+            fetched: Vec::with_capacity(self.targets.len()),
             quiet: Vec::new(),
             quota_delay: self.quota_delay,
         };
@@ -212,10 +215,13 @@ impl ShareFetch {
                 findings.quota_delay = Duration::ZERO;
             }
 
-            findings
-                .fetched
-                .extend(fetched.map(|fetched| (share.id(), fetched)));
-            findings.quiet.extend(is_quiet.then_some(share));
+            if let Some(fetched) = fetched {
+                findings.fetched.push((share.id(), fetched));
+            }
+
+            if is_quiet {
+                findings.quiet.push(share);
+            }
         }
 
         findings
@@ -229,7 +235,7 @@ impl ShareFetch {
         }
     }
 
-    /// Idle partitions take no share of the bytes.
+    /// The most bytes for one partition. Idle partitions take no share of the bytes.
     fn partition_max_bytes(&self) -> usize {
         (self.limits.max_bytes / self.targets.len().max(1)).max(1)
     }
@@ -245,8 +251,8 @@ impl ShareFetch {
         let mut available = 0;
         let max_bytes = self.partition_max_bytes();
         for Target { share, .. } in self.targets.iter().filter(|target| !target.is_skipped) {
-            let Acquirable { plan, end, .. } = match share.peek(&self.waiter, &self.limits.records)
-            {
+            let availability = share.peek(&self.waiter, &self.limits.records);
+            let Acquirable { plan, end, .. } = match availability {
                 Availability::Records(acquirable) => acquirable,
                 Availability::Closed(_) => return true,
                 _ => continue,
@@ -272,10 +278,10 @@ impl ShareFetch {
     async fn acquire(&mut self) -> Step {
         let mut step = Step::Wait;
         let mut is_loading = false;
-
         let mut limits = self.limits.records;
         let mut bytes_left = self.limits.max_bytes;
         let mut files = 0;
+
         for index in 0..self.targets.len() {
             if self.targets[index].is_skipped {
                 continue;
@@ -304,7 +310,7 @@ impl ShareFetch {
 
             self.targets[index].is_quiet = match availability {
                 Availability::Empty => true,
-                // A request for no bytes waits for a full partition, and would take an idle one for empty.
+                // A request for no bytes waits for a full partition, and would mistake an idle one for an empty one.
                 Availability::Full => self.limits.min_bytes > 0,
                 _ => false,
             };
@@ -314,7 +320,7 @@ impl ShareFetch {
                     is_loading = true;
                     None
                 }
-                // The request waits as usual, or its client would ask again without a pause.
+                // The request waits as usual, or its client would ask again without any delay.
                 Availability::Failed(error) => error.map(Fetched::Failed),
                 Availability::Closed(error) => {
                     step = Step::Respond;
@@ -344,7 +350,7 @@ impl ShareFetch {
                     .unwrap_or(i32::MAX);
                 limits.max_records = limits.max_records.saturating_sub(count);
                 bytes_left = bytes_left.saturating_sub(slice.size_bytes);
-                files = files + 1;
+                files += 1;
             }
 
             self.targets[index].fetched = fetched;
@@ -365,13 +371,11 @@ impl ShareFetch {
     async fn wait_for_leases(&mut self, first: usize) {
         let mut wanted = i64::from(self.limits.records.max_records);
         let mut awaited = Vec::new();
-        for (index, target) in self
-            .targets
-            .iter()
-            .enumerate()
-            .skip(first)
-            .filter(|(_, target)| !target.is_skipped)
-        {
+        for (index, target) in self.targets.iter().enumerate().skip(first) {
+            if target.is_skipped {
+                continue;
+            }
+
             self.visited = self.visited.max(index + 1);
 
             let Acquirable { plan, end, .. } =
@@ -385,7 +389,6 @@ impl ShareFetch {
                 };
 
             wanted -= plan.count.min(end.0 - plan.fetch_offset.0);
-
             if wanted <= 0 {
                 break;
             }
@@ -428,10 +431,8 @@ impl ShareFetch {
         };
 
         let log = self.targets[index].share.log();
-        let listed = match log
-            .try_disk(|| list_in_memory(log, &query))
-            .unwrap_or(Err(ReadError::NotInMemory))
-        {
+        let in_memory = log.try_disk(|| list_in_memory(log, &query));
+        let listed = match in_memory.unwrap_or(Err(ReadError::NotInMemory)) {
             // The locks of the other records are running. This partition comes before theirs in the next request.
             Err(ReadError::NotInMemory) if !is_first => None,
             Err(ReadError::NotInMemory) => self.load(index, query).await,
@@ -458,10 +459,8 @@ impl ShareFetch {
             return Fetched::Nothing;
         }
 
-        if let Err(delay) = self
-            .meter
-            .admit_fetched(|| listed.iter().map(|batch| batch.size_bytes).sum())
-        {
+        let listed_bytes = || listed.iter().map(|batch| batch.size_bytes).sum();
+        if let Err(delay) = self.meter.admit_fetched(listed_bytes) {
             self.quota_delay = delay;
             return Fetched::Nothing;
         }
@@ -474,6 +473,7 @@ impl ShareFetch {
             return Fetched::Nothing;
         };
 
+        // Only the batches from the first acquired record to the last one are sent.
         let position_of = |offset| {
             listed
                 .partition_point(|batch| batch.base_offset <= offset)
@@ -495,7 +495,7 @@ impl ShareFetch {
     /// Skips a target until a download of its partition has ended. Other targets do not wait for the bucket.
     fn await_download(&mut self, index: usize, error: &RemoteError) -> Fetched {
         let target = &mut self.targets[index];
-        // The first time, it looks again: the download may have ended before the watch began.
+        // The first time, the request looks again: the download may have ended before the watch began.
         if !std::mem::replace(&mut target.awaits_downloads, true) {
             let watch = self
                 .downloads
@@ -564,7 +564,7 @@ fn list_in_memory(log: &Partition, query: &BatchQuery) -> Result<Listing, ReadEr
 }
 
 /// The batches that a window may acquire. Clients keep an entry for each acquired offset, and the placeholder of a
-/// mirror's gap may have a billion. So a batch of several offsets without data is passed over, in a step of its own.
+/// mirror's gap may have a billion. So a batch of several offsets without data is skipped, in a step of its own.
 fn deliverable(listed: &[ListedBatch]) -> Vec<LogBatch> {
     let is_void = |batch: &ListedBatch| !batch.has_data && batch.base_offset < batch.last_offset;
     if let Some(&ListedBatch { last_offset, .. }) = listed.first().filter(|batch| is_void(batch)) {

@@ -17,7 +17,7 @@ pub(super) const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 const WAIT_MIN: Duration = Duration::from_millis(250);
 const WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// Times are those of the window.
+/// The lease of one window. Its times are on the window's clock.
 #[derive(Debug, Default)]
 pub(super) struct Lease {
     until: Duration,
@@ -41,7 +41,7 @@ impl Lease {
     }
 
     /// How long fetches wait for a renewal. If they never saw one arrive, they would serve only other partitions.
-    /// It takes a read and a write.
+    /// A renewal takes a read and a write.
     pub(super) fn wait_max(&self) -> Duration {
         (3 * self.round_trip).clamp(WAIT_MIN, WAIT_MAX)
     }
@@ -72,7 +72,7 @@ impl Lease {
         *self.awaited.get_or_insert(now)
     }
 
-    /// Notes an earlier fetch that has passed over the window, because it was idle.
+    /// Notes an earlier fetch that has skipped the window, because it was idle.
     pub(super) fn note_idle_fetch(&mut self, at: Duration) {
         self.visited = self.visited.max(at);
     }

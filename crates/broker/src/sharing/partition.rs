@@ -52,7 +52,7 @@ pub(super) struct Services {
     /// The share partitions that a leadership has read although their summary names no such epoch, each with the
     /// epoch in which that leadership began.
     pub(super) unrecorded_reads: Mutex<BTreeMap<SharePartitionKey, LeaderEpoch>>,
-    /// `None` unless the memory of the node is limited.
+    /// The budget for share groups. `None` unless the memory of the node is limited.
     pub(super) budget: Option<ShareBudget>,
 }
 
@@ -65,15 +65,11 @@ impl Services {
     }
 
     fn count_acknowledged(&self, counts: [u64; 5]) {
-        for (total, count) in self
-            .acknowledged
-            .iter()
-            .zip(counts)
-            .filter(|(_, count)| *count > 0)
-        {
-            let _ = total.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |it| {
-                Some(it.saturating_add(count))
-            });
+        for (total, count) in self.acknowledged.iter().zip(counts) {
+            if count > 0 {
+                let add = |total: u64| Some(total.saturating_add(count));
+                let _ = total.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+            }
         }
     }
 }
@@ -117,7 +113,7 @@ impl From<AcknowledgeError> for Refusal {
     }
 }
 
-/// The result of the acknowledgements for a partition. They take effect even if nobody waits for it.
+/// The result of the acknowledgements for a partition. They take effect even if no request waits for it.
 #[derive(Debug)]
 pub(crate) enum PendingAcknowledgement {
     Done(Result<(), Refusal>),
@@ -160,11 +156,11 @@ enum Phase {
 struct State {
     phase: Phase,
     settings: GroupSettings,
-    /// Empty until the state is loaded.
+    /// The window, which is empty until the state is loaded.
     window: Window,
-    /// The number of ranges that the budget has reserved for it.
+    /// The number of ranges that the budget has reserved for the window.
     counted_ranges: usize,
-    /// `None` until the state is loaded.
+    /// The epoch of the stored state. `None` until the state is loaded.
     state_epoch: Option<i32>,
     /// The epoch with which the state is read and written.
     leader_epoch: LeaderEpoch,
@@ -193,11 +189,13 @@ impl State {
     }
 
     fn abort_tasks(&mut self) {
-        let timer = self.lock_timer.take().map(|(_, task)| task);
-        [timer, self.dead_letter_task.take()]
-            .into_iter()
-            .flatten()
-            .for_each(|task| task.abort());
+        if let Some((_, timer)) = self.lock_timer.take() {
+            timer.abort();
+        }
+
+        if let Some(task) = self.dead_letter_task.take() {
+            task.abort();
+        }
     }
 }
 
@@ -227,7 +225,7 @@ pub(super) struct Acquirable {
     pub(super) reads_committed: bool,
 }
 
-/// See the [module](self).
+/// The window of one group in one partition, see the [module](self).
 pub(crate) struct SharePartition {
     key: SharePartitionKey,
     log: Arc<Partition>,
@@ -280,7 +278,8 @@ impl Wake for LogWatcher {
             && let Some(share) = self.share.upgrade()
         {
             let state = &mut *share.state.lock();
-            // Also without records: the leadership may have ended, which the log must not be asked here.
+            // The partition is marked even without records: the leadership may have ended, which the log must not be
+            // asked here.
             share.mark(state);
             share.wake_next(state);
         }
@@ -313,10 +312,14 @@ impl SharePartition {
         let leading_since = leading_since.ok_or(ErrorCode::NotLeaderOrFollower)?;
 
         // Dropping the share partition returns this room.
-        if let Some(budget) = &services.budget {
-            budget
-                .load()
-                .or_else(|error| make_room().then(|| budget.load_instead()).ok_or(error))?;
+        if let Some(budget) = &services.budget
+            && let Err(error) = budget.load()
+        {
+            if !make_room() {
+                return Err(error);
+            }
+
+            budget.load_instead();
         }
 
         let state = State {
@@ -374,7 +377,7 @@ impl SharePartition {
         &self.log
     }
 
-    /// Whether requests may use it: it has not ended, and neither has its leadership.
+    /// Whether requests may use the share partition: it has not ended, and neither has its leadership.
     pub(super) fn is_current(&self) -> bool {
         !self.has_ended.load(Ordering::Acquire)
             && self.log.leading_since() == Some(self.leading_since)
@@ -403,7 +406,7 @@ impl SharePartition {
             return;
         }
 
-        // Not under the lock of the state, which the watcher takes.
+        // This is not done under the lock of the state, which the watcher takes.
         self.log.unwatch(&self.registration);
 
         let state = &mut *self.state.lock();
@@ -458,7 +461,7 @@ impl SharePartition {
         }
     }
 
-    /// Tells the budget, if there is one, of a change of the window.
+    /// Informs the budget, if there is one, of a change of the window.
     fn count_ranges(&self, state: &mut State) {
         if let Some(budget) = &self.services.budget {
             state.window.shrink();
@@ -533,6 +536,7 @@ impl SharePartition {
         })
     }
 
+    /// Registers `waiter`, and finds out what it could acquire. If there are records, `found` runs under the lock.
     fn visit<T>(
         self: &Arc<Self>,
         waiter: &Arc<Waiter>,
@@ -541,7 +545,8 @@ impl SharePartition {
     ) -> Availability<T> {
         let mut state = self.state.lock();
         if state.waiters.is_empty() {
-            // Before the end of the log is read, so that an append in between is noticed by one side or the other.
+            // This is set before the end of the log is read, so that an append in between is noticed by one side or the
+            // other.
             self.watcher.is_awaited.store(true, Ordering::SeqCst);
         }
 
@@ -569,15 +574,17 @@ impl SharePartition {
         } = state.settings;
         let wanted = i64::from(limits.max_records).min(settings.max_record_locks.into());
         let limits = &self.within_budget(&state, limits, wanted);
+
         let log_start_offset = self.log.reader().log_start_offset();
         let end = self.log_end(&state);
         let batches_end = state
             .empty_range
             .filter(|(_, until)| *until == end)
             .map_or(end, |(from, _)| from);
-        let mut plan = state.window.plan_fetch(limits, batches_end, &settings);
 
-        // Not earlier, so that a member can still reject the records that it has, and their dead letters are written.
+        let mut plan = state.window.plan_fetch(limits, batches_end, &settings);
+        // The window follows the start of the log no earlier, so that a member can still reject the records that it
+        // has, and their dead letters are written.
         if plan.is_some_and(|plan| plan.fetch_offset < log_start_offset) {
             state.window.advance_to_log_start(log_start_offset);
             self.mark(&mut state);
@@ -615,6 +622,7 @@ impl SharePartition {
         if state.waiters.leave(waiter) {
             self.wake_next(&mut state);
         }
+
         self.stop_watching_if_unawaited(&state);
     }
 
@@ -643,10 +651,10 @@ impl SharePartition {
 
         let now = self.now();
         let settings = state.settings.window;
-        let needs_write = match state
+        let acknowledged = state
             .window
-            .acknowledge(member, acknowledgements, now, &settings)
-        {
+            .acknowledge(member, acknowledgements, now, &settings);
+        let needs_write = match acknowledged {
             Ok(needs_write) => needs_write,
             Err(error) => return PendingAcknowledgement::Done(Err(error.into())),
         };
@@ -740,7 +748,7 @@ impl SharePartition {
         }
     }
 
-    /// `None` unless the share partition is loaded.
+    /// Describes the share partition. Returns `None` unless the share partition is loaded.
     pub(super) fn snapshot(&self) -> Option<SharePartitionSnapshot> {
         let state = self.state.lock();
         if state.state_epoch.is_none() || self.has_ended.load(Ordering::Acquire) {
@@ -783,7 +791,11 @@ impl Claim {
         let state = &mut *share.state.lock();
 
         // Checked under the lock, so that the end of the session either prevents this or releases the records.
-        let Some(member) = member.id().filter(|_| state.phase == Phase::Active) else {
+        if state.phase != Phase::Active {
+            return (Vec::new(), false);
+        }
+
+        let Some(member) = member.id() else {
             return (Vec::new(), false);
         };
 
@@ -807,6 +819,7 @@ impl Claim {
             limits,
             count.min(stored + i64::from(settings.max_record_locks)),
         );
+
         let acquired =
             state
                 .window

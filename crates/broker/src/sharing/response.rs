@@ -13,7 +13,7 @@ use super::partition::Refusal;
 /// Versions 1 and 2 are both flexible, and have the same response.
 const FLEXIBLE: bool = true;
 const NO_TAGGED_FIELDS: u32 = 0;
-/// About the size of a partition without its records.
+/// The approximate size of a partition without its records.
 const PARTITION_BYTES: usize = 48;
 
 /// The part of a response for one partition.
@@ -83,7 +83,6 @@ impl PartitionResponse {
 
         let writer = builder.writer();
         writer.array_length(acquired.len(), FLEXIBLE);
-
         for records in acquired {
             writer.int64(records.first_offset.0);
             writer.int64(records.last_offset.0);
@@ -104,7 +103,7 @@ pub(crate) struct ShareFetchResult<'a> {
 }
 
 impl ShareFetchResult<'_> {
-    /// About the size of the response apart from its records.
+    /// The approximate size of the response apart from its records.
     pub(crate) fn bytes_without_records(&self) -> usize {
         self.partitions.len() * PARTITION_BYTES
     }
@@ -125,7 +124,6 @@ impl ShareFetchResult<'_> {
             let ((topic_id, _), _) = topic[0];
             builder.writer().uuid(topic_id.0);
             builder.writer().array_length(topic.len(), FLEXIBLE);
-
             for ((_, index), partition) in topic {
                 builder.writer().int32(index.0);
                 partition.encode(&mut builder);
@@ -136,7 +134,6 @@ impl ShareFetchResult<'_> {
 
         let writer = builder.writer();
         writer.array_length(self.endpoints.len(), FLEXIBLE);
-
         for endpoint in self.endpoints {
             writer.int32(endpoint.node_id);
             writer.string(&endpoint.host, FLEXIBLE);

@@ -26,14 +26,15 @@ const MARK_DELAY_MAX: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(crate) struct Session {
     member: SessionMember,
-    /// Locked after the registry, and before the state of a share partition.
+    /// The state, which is locked after the registry, and before the state of a share partition.
     state: Mutex<State>,
 }
 
 #[derive(Debug)]
 struct State {
     partitions: ShareSession,
-    /// A session that is no longer used must not keep closed share partitions in memory.
+    /// The idle partitions. They are weak, because a session that is no longer used must not keep closed share
+    /// partitions in memory.
     idle: BTreeMap<TopicIdPartition, Weak<SharePartition>>,
     marks: Arc<Marks>,
     /// The rights under which the idle partitions were checked. Any connection may continue a session.
@@ -44,7 +45,8 @@ struct State {
     last_full_visit: Instant,
     /// An idle partition that has news but no mark, and since when.
     unmarked: Option<(TopicIdPartition, Instant)>,
-    /// Putting a timer off costs next to nothing, while a new one can wake the thread that polls.
+    /// The timer of the session's fetches. Putting a timer off costs next to nothing, while a new one can wake the
+    /// thread that polls.
     timer: Option<Pin<Box<Sleep>>>,
 }
 
@@ -134,7 +136,7 @@ impl Session {
         self.state.lock().partitions.advance(epoch)
     }
 
-    /// The number of its partitions.
+    /// The number of the session's partitions.
     pub(super) fn size(&self) -> usize {
         self.state.lock().partitions.size()
     }
@@ -156,8 +158,8 @@ impl Session {
         state.partitions.size() != size
     }
 
-    /// Also returns the partitions to visit, each with whether it is new to the session. `rights` is `None` if the
-    /// client may read all topics.
+    /// Begins a fetch. Also returns the partitions to visit, each with whether it is new to the session. `rights` is
+    /// `None` if the client may read all topics.
     pub(crate) fn begin_fetch(
         self: Arc<Self>,
         rights: Option<Rights>,
@@ -179,7 +181,7 @@ impl Session {
             state.last_full_visit = now;
         }
 
-        // Also if the rights are equal, because only clones of the same ACLs are quick to compare.
+        // Equal rights are replaced, too, because only clones of the same ACLs are quick to compare.
         state.rights = rights;
         state.last_fetch = now;
         state.fetches += 1;
@@ -189,14 +191,12 @@ impl Session {
         let partitions = state.partitions.begin_fetch();
         drop(state);
 
-        (
-            SessionFetch {
-                session: self,
-                number,
-                idle_count,
-            },
-            partitions,
-        )
+        let fetch = SessionFetch {
+            session: self,
+            number,
+            idle_count,
+        };
+        (fetch, partitions)
     }
 }
 
@@ -205,7 +205,7 @@ impl Session {
 pub(crate) struct SessionFetch {
     session: Arc<Session>,
     number: u64,
-    /// The number of idle partitions for whose news it waits.
+    /// The number of idle partitions for whose news the fetch waits.
     pub(crate) idle_count: usize,
 }
 
@@ -234,11 +234,14 @@ impl SessionFetch {
     pub(super) fn leave(&self, waiter: &Waiter) {
         if self.idle_count > 0 {
             let joined = self.session.state.lock().marks.detach(waiter);
-            joined.iter().for_each(|share| share.leave(waiter));
+            for share in &joined {
+                share.leave(waiter);
+            }
         }
     }
 
-    /// Lets `note_results` work on the session. Then makes those of `quiet` idle that still have no news.
+    /// Lets `note_results` work on the session. Then makes the share partitions in `quiet` idle if they still have no
+    /// news.
     pub(crate) fn end(
         &self,
         quiet: &[Arc<SharePartition>],
@@ -255,7 +258,12 @@ impl SessionFetch {
 
         note_results(partitions);
 
-        for share in quiet.iter().filter(|_| *fetches == self.number) {
+        // Only the latest fetch may make partitions idle.
+        if *fetches != self.number {
+            return;
+        }
+
+        for share in quiet {
             if partitions.begin_idleness(share.id(), || share.begin_idleness(marks, *last_fetch)) {
                 idle.insert(share.id(), Arc::downgrade(share));
             }

@@ -9,7 +9,8 @@ use tokio::time::Instant;
 
 use super::Group;
 
-/// A search visits all share partitions under a lock that all groups need, so it is not repeated for each refusal.
+/// The shortest time between two searches. A search visits all share partitions under a lock that all groups need, so
+/// it is not repeated for each refusal.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
@@ -28,12 +29,11 @@ impl Turns {
         {
             let mut found = Vec::new();
             for (group_id, group) in &*groups {
-                let partitions = group.partitions.iter();
-                found.extend(
-                    partitions.filter_map(|(id, share)| {
-                        Some((share.prepare_unloading()?, group_id, *id))
-                    }),
-                );
+                for (id, share) in &group.partitions {
+                    if let Some(place) = share.prepare_unloading() {
+                        found.push((place, group_id, *id));
+                    }
+                }
             }
 
             found.sort_unstable();
@@ -47,10 +47,8 @@ impl Turns {
 
         while let Some((group_id, id)) = self.candidates.pop() {
             if let Some(group) = groups.get_mut(&group_id)
-                && group
-                    .partitions
-                    .get(&id)
-                    .is_some_and(|share| share.unload())
+                && let Some(share) = group.partitions.get(&id)
+                && share.unload()
             {
                 group.partitions.remove(&id);
                 return true;

@@ -20,11 +20,11 @@ static NEXT_TICKET: AtomicU64 = AtomicU64::new(0);
 #[derive(Debug)]
 pub(super) struct Waiter {
     ticket: u64,
-    /// Whether it may leave records where they are, because it waits for more bytes. It must not hold up the others
-    /// then.
+    /// Whether the fetch may leave records where they are, because it waits for more bytes. It must not hold up the
+    /// others then.
     is_selective: bool,
     notify: Notify,
-    /// The share partitions that have made it wait for them with a mark.
+    /// The share partitions that have made the fetch wait for them with a mark.
     joined: Mutex<Vec<Arc<SharePartition>>>,
 }
 
@@ -44,7 +44,7 @@ impl Waiter {
         self.notify.notified().await;
     }
 
-    /// Selective waiters come first, and then the others in the order of their arrival.
+    /// The place of the fetch in line. Selective waiters come first, and then the others in the order of their arrival.
     fn place(&self) -> (bool, u64) {
         (!self.is_selective, self.ticket)
     }
@@ -163,9 +163,9 @@ impl Waiters {
     }
 
     pub(super) fn wake_all(&self) {
-        self.waiting
-            .values()
-            .for_each(|waiter| waiter.notify.notify_one());
+        for waiter in self.waiting.values() {
+            waiter.notify.notify_one();
+        }
     }
 }
 

@@ -50,11 +50,11 @@ pub(crate) struct BrokerState {
     pub(crate) cluster_id: String,
     /// The settings that cannot change at runtime. All others are in `effective`.
     pub(crate) static_config: StaticConfig,
-    /// `None` if the memory has no limit.
+    /// The budget for decoded requests. `None` if the memory has no limit.
     pub(crate) request_elements: Option<ElementBudget>,
     /// The settings including dynamic overrides.
     pub(crate) effective: Arc<ArcSwap<ServerConfig>>,
-    /// Has the key and trust stores, and resolves the names of hosts.
+    /// The network, which has the key and trust stores, and resolves the names of hosts.
     pub(crate) network: Arc<dyn Listen>,
     /// Decides what clients may do. `None` if everyone may do everything.
     pub(crate) authorizer: Option<Arc<AuditedAuthorizer>>,
@@ -63,7 +63,7 @@ pub(crate) struct BrokerState {
     /// The metadata visible to requests. Published once its new partitions can be served.
     pub(crate) image: Arc<ArcSwap<Image>>,
     pub(crate) replicas: Arc<ReplicaManager>,
-    /// `None` on a broker without a bucket.
+    /// The manager of the logs in the bucket. `None` on a broker without a bucket.
     pub(crate) remote_logs: Option<Arc<RemoteLogManager>>,
     pub(crate) backups: Arc<Mutex<BackupStatus>>,
     pub(crate) mirrors: Arc<MirrorManager>,
@@ -99,9 +99,9 @@ pub(crate) struct BrokerState {
 /// How far a broker is with its backups, and with removing deleted topics from the bucket.
 #[derive(Debug, Default)]
 pub(crate) struct BackupStatus {
-    /// When all its backups were last current.
+    /// When all backups of the broker were last current.
     pub(crate) current_at: Option<Instant>,
-    /// Why they are not now.
+    /// Why the backups are not current.
     pub(crate) problem: Option<String>,
     /// Why the objects of a deleted topic stay.
     pub(crate) deletion_problem: Option<String>,

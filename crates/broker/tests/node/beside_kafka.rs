@@ -197,8 +197,9 @@ fn offsets_of_an_invalid_producer_are_refused_even_without_verification() {
         )
         .await;
 
-        for invalid in [(-1, 0), (producer.id, -1)] {
-            (producer.id, producer.epoch) = invalid;
+        for (id, epoch) in [(-1, 0), (producer.id, -1)] {
+            producer.id = id;
+            producer.epoch = epoch;
 
             let committed = producer
                 .commit_offset(&mut client, &mut groups, GROUP, TOPIC, 0, 1)

@@ -115,7 +115,7 @@ async fn fetch_up_to(
     (response, size_bytes)
 }
 
-/// For how many seconds the connection is muted.
+/// Returns for how many seconds the connection is muted.
 async fn muted(client: &mut Client) -> i32 {
     let asked = Instant::now();
     client.api_versions().await.unwrap();

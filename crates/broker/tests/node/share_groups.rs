@@ -662,7 +662,7 @@ fn worker_that_loses_the_right_to_read_can_neither_fetch_nor_acknowledge() {
     });
 }
 
-/// Waits until the dead-letter topic has so many records, and returns all of them.
+/// Waits until the dead-letter topic has `count` records, and returns all of them.
 async fn dead_letters(client: &mut Client, count: usize) -> Vec<Record> {
     loop {
         match client.records(DEAD_LETTERS, 0).await.unwrap() {

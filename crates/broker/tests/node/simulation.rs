@@ -57,7 +57,7 @@ impl Trace {
 #[derive(Debug)]
 struct SimulatedListen(Arc<SimulatedNetwork>);
 
-/// A single node calls nobody.
+/// A single node calls no other node.
 fn refuse<'a>() -> BoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
     Box::pin(async { Err(io::ErrorKind::ConnectionRefused.into()) })
 }

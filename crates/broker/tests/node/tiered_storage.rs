@@ -301,9 +301,9 @@ fn damaged_or_missing_object_is_an_error_until_it_is_back() {
             let content = world.bucket.content(&key).unwrap();
 
             if is_removed {
-                drop(world.bucket.remove(&key))
+                world.bucket.remove(&key);
             } else {
-                world.bucket.damage(&key)
+                world.bucket.damage(&key);
             }
 
             let _node = world.start().await;

@@ -192,7 +192,9 @@ fn consumers_see_committed_transactions_of_every_generation() {
 
                 let after = settled(&mut client, partition).await;
                 let mut expected = before.values;
-                expected.extend(values.into_iter().filter(|_| is_committed));
+                if is_committed {
+                    expected.extend(values);
+                }
                 assert_eq!(after.values, expected, "{versions:?}");
 
                 let offset = loop {

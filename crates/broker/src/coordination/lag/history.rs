@@ -7,11 +7,11 @@ use std::time::Duration;
 use dohle_model::TopicName;
 use tokio::time::Instant;
 
-/// For how long a sample is kept.
+/// How long a sample is kept.
 pub(crate) const KEPT: Duration = Duration::from_secs(3600);
 /// The number of groups that have a history, which takes about 2 KB for each.
 const TRACKED_MAX: usize = 400;
-/// So many of the groups that are furthest behind take the place of others.
+/// The number of groups with the highest lag that take the place of others in the history.
 const FURTHEST_MAX: usize = 50;
 /// The distance between the points that stand for a time in which no lag has changed.
 const UNCHANGED_STEP_SECONDS: usize = 60;

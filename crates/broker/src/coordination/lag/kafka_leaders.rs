@@ -1,5 +1,5 @@
-//! Answers DescribeLag for a leader that runs Apache Kafka, with ListOffsets. That tells no ages, so the lag in time
-//! stays unknown.
+//! Answers DescribeLag for a leader that runs Apache Kafka, with ListOffsets. Its response has no ages, so the lag in
+//! time stays unknown.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,7 +26,7 @@ const READ_COMMITTED: i8 = 1;
 /// Asks as a consumer, which gets the high watermark and not the end of the log.
 const CONSUMER: i32 = -1;
 /// How long the offsets of a topic are not asked for after a denial.
-const DENIAL_PAUSE: Duration = Duration::from_secs(3600);
+const DENIAL_BACKOFF: Duration = Duration::from_secs(3600);
 
 /// Asks `leader` for the offsets of the partitions in `request`, with up to three requests.
 pub(super) async fn describe(
@@ -51,8 +51,8 @@ pub(super) async fn describe(
     Ok(lag.into_response())
 }
 
-/// The topics that Kafka has not let this broker describe, each with the end of its pause. ClusterAction is enough for
-/// Kafka's own brokers, and Kafka logs every denial.
+/// The topics that Kafka has not let this broker describe, each with the end of its back-off. ClusterAction is enough
+/// for Kafka's own brokers, and Kafka logs every denial.
 #[derive(Debug, Default)]
 pub(super) struct DeniedTopics(Mutex<BTreeMap<TopicId, Instant>>);
 
@@ -77,7 +77,7 @@ impl DeniedTopics {
             );
         }
 
-        denied.insert(topic, now + DENIAL_PAUSE);
+        denied.insert(topic, now + DENIAL_BACKOFF);
     }
 }
 
@@ -93,12 +93,12 @@ enum Bound {
 #[derive(Debug)]
 struct LagByOffsets<'a> {
     denied: &'a DeniedTopics,
-    /// In the order of the request. A topic that has been deleted has no name.
+    /// The topics, in the order of the request. A topic that has been deleted has no name.
     topics: Vec<(Option<TopicName>, LagTopicResult)>,
 }
 
 impl<'a> LagByOffsets<'a> {
-    /// If they are read in this order, no offset is past the next one.
+    /// The bounds in the order in which they are read, so that no offset is past the next one.
     const BOUNDS: [Bound; 3] = [
         Bound::LogStartOffset,
         Bound::LastStableOffset,
@@ -301,7 +301,7 @@ mod tests {
             error_code
         );
 
-        tokio::time::advance(DENIAL_PAUSE).await;
+        tokio::time::advance(DENIAL_BACKOFF).await;
         assert!(next().request(Bound::LogStartOffset).is_some());
     }
 

@@ -25,7 +25,7 @@ pub(crate) enum Position {
     Unknown,
     /// The group has no offset. The reset policy decides where it begins.
     Uncommitted,
-    /// At its committed offset, or at the first offset that a share group has not finished.
+    /// The group is at its committed offset, or at the first offset that a share group has not finished.
     At {
         offset: i64,
         /// The number of later offsets that a share group has finished.
@@ -80,18 +80,19 @@ pub(crate) struct PartitionProgress {
     pub(super) position: Position,
     pub(super) leader_epoch: Option<LeaderEpoch>,
     pub(super) search: Search,
-    /// `None` if the share coordinator or the leader has not answered, or if the search has not ended yet.
+    /// The lag. `None` if the share coordinator or the leader has not answered, or if the search has not ended yet.
     pub(crate) lag: Option<PartitionLag>,
 }
 
 /// What the leader of a partition says about the records that a group has yet to process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PartitionLag {
-    /// Like the last stable offset, it is -1 if the leader runs an earlier release.
+    /// The start of the log. Like the last stable offset, it is -1 if the leader runs an earlier release.
     pub(crate) log_start_offset: i64,
     pub(crate) last_stable_offset: i64,
     pub(crate) high_watermark: i64,
-    /// `None` if the group's offset is beyond the end of the log, or if it has none although there are records.
+    /// The lag in records. `None` if the group's offset is beyond the end of the log, or if it has none although there
+    /// are records.
     records: Option<i64>,
     age: Option<Duration>,
 }
@@ -126,7 +127,7 @@ impl PartitionProgress {
             .map_or(0, |(start, offset)| start - offset)
     }
 
-    /// Whether one offset was deleted that nobody has examined. A group that has read everything often stands at a
+    /// Whether one offset was deleted without having been examined. A group that has read everything often stands at a
     /// marker.
     pub(crate) fn may_have_missed_only_a_marker(&self) -> bool {
         self.deleted_unread() == 1 && !self.search.has_record
@@ -163,19 +164,19 @@ impl PartitionProgress {
 /// The sum over some partitions of a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LagSum {
-    /// `None` if the lag is known in no partition.
+    /// The lag in records. `None` if the lag is known in no partition.
     pub(crate) records: Option<i64>,
     /// The greatest age that is known. With `undated` partitions, it is a lower bound, and never zero.
     pub(crate) age: Option<Duration>,
-    /// The partitions for which a coordinator or a leader has not answered.
+    /// The number of partitions for which a coordinator or a leader has not answered.
     pub(crate) unanswered: usize,
-    /// The partitions with records in which the group has no offset.
+    /// The number of partitions with records in which the group has no offset.
     pub(crate) uncommitted: usize,
-    /// The partitions whose logs end before the group's offset.
+    /// The number of partitions whose logs end before the group's offset.
     pub(crate) beyond_end: usize,
-    /// The partitions whose lag is known, but not its age.
+    /// The number of partitions whose lag is known, but not its age.
     pub(crate) undated: usize,
-    /// The offsets that were deleted before the group has reached them.
+    /// The number of offsets that were deleted before the group has reached them.
     pub(crate) deleted_unread: i64,
 }
 
@@ -221,7 +222,7 @@ pub(super) struct LogOffsets {
     log_start_offset: i64,
     last_stable_offset: i64,
     end_offset: i64,
-    /// For each offset that was asked for, that of the next record, and its age in milliseconds.
+    /// For each offset that was asked for, the offset of the next record, and its age in milliseconds.
     next_records: BTreeMap<i64, (i64, i64)>,
     /// Whether the leader has looked for these records.
     has_searched: bool,

@@ -14,10 +14,9 @@ use super::{LagMonitor, LagSum, PartitionProgress, measure};
 const INTERVAL: Duration = Duration::from_secs(30);
 /// A timer that is later than this means that the process was frozen.
 const DELAY_MAX: Duration = Duration::from_secs(5);
-/// Samples are one more interval apart for each of these numbers of committed offsets, which limits their share of the
-/// CPU.
+/// The number of committed offsets that puts one more interval between samples, which limits their share of the CPU.
 const OFFSETS_PER_INTERVAL: usize = 10_000;
-/// A chart interrupts its lines where the samples are much further apart.
+/// The most intervals between two samples. A chart interrupts its lines where the samples are much further apart.
 const INTERVALS_MAX: u32 = 4;
 /// The groups beyond this number of committed offsets have no history.
 const OFFSETS_MAX: usize = 100_000;
@@ -35,7 +34,7 @@ struct Sampled {
     position: Position,
     /// Whether the lag stays the same for as long as the position does.
     is_settled: bool,
-    pause: Duration,
+    delay: Duration,
 }
 
 /// Runs until the broker is gone.
@@ -67,13 +66,13 @@ pub(crate) async fn run(monitor: Weak<LagMonitor>) {
             Some(last) if last.is_settled && last.position == position && now < last.at + KEPT => {
                 monitor.history.lock().confirm(now);
             }
-            Some(last) if now < last.at + last.pause => last.is_settled = false,
+            Some(last) if now < last.at + last.delay => last.is_settled = false,
             _ => last = sample(&monitor, position, last.map(|last| last.position)).await,
         }
     }
 }
 
-/// Returns `None` while groups are loading.
+/// Takes a sample. Returns `None` while groups are loading.
 async fn sample(
     monitor: &LagMonitor,
     position: Position,
@@ -106,7 +105,7 @@ async fn sample(
         at,
         position,
         is_settled,
-        pause: INTERVAL * intervals.min(INTERVALS_MAX),
+        delay: INTERVAL * intervals.min(INTERVALS_MAX),
     })
 }
 
@@ -144,6 +143,6 @@ fn total(group_id: String, partitions: &[PartitionProgress]) -> Option<TotalLag>
         group_id,
         topics,
         records: sum.records?,
-        time: sum.age.filter(|_| sum.undated == 0),
+        time: if sum.undated == 0 { sum.age } else { None },
     })
 }

@@ -1,6 +1,6 @@
 //! What a coordinator remembers of the searches for its groups' next records. Pure.
 //!
-//! One answer of a leader does not tell everything: a long search takes several, deleted offsets can no longer be
+//! One answer of a leader does not reveal everything: a long search takes several, deleted offsets can no longer be
 //! examined, and a group without an offset may rightly have begun at the end.
 
 use std::collections::BTreeMap;
@@ -11,13 +11,13 @@ use tokio::time::Instant;
 
 use super::progress::PartitionProgress;
 
-/// Further searches begin anew each time.
+/// The number of searches that are remembered. Further ones start over each time.
 const SEARCHES_MAX: usize = 50_000;
 
 /// What is known about a log from the offset of a group on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Search {
-    /// Where it goes on.
+    /// The offset at which the search continues.
     pub(super) reached: i64,
     /// The offsets before this one were examined while they existed, and had no record.
     pub(super) empty_until: i64,
@@ -93,7 +93,9 @@ impl Searches {
                 }),
             };
 
-            if let Some(kept) = kept.filter(|_| self.0.len() < SEARCHES_MAX) {
+            if let Some(kept) = kept
+                && self.0.len() < SEARCHES_MAX
+            {
                 self.0.insert(key, kept);
             }
         }

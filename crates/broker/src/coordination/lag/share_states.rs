@@ -56,7 +56,7 @@ pub(super) async fn positions(
     let ends = EpochEnds::read(monitor, image, epochs, Instant::now() + REQUEST_TIMEOUT).await;
     let progress = |(key, state): (SharePartitionKey, Option<ShareState>)| {
         let position = state.map_or(Position::Unknown, |mut state| {
-            // A leader that does not answer tells no lag either.
+            // A leader that does not answer reports no lag either.
             if let Ok(Some(end)) = ends.of(&key, state.offsets_epoch) {
                 state.truncate(end);
             }
@@ -131,7 +131,11 @@ pub(crate) async fn summaries(
 
 /// The epoch of the offsets, if there are any.
 fn started_in(summary: &StateSummary) -> Option<LeaderEpoch> {
-    summary.offsets_epoch.filter(|_| summary.start_offset >= 0)
+    if summary.start_offset >= 0 {
+        summary.offsets_epoch
+    } else {
+        None
+    }
 }
 
 /// The state of a summary. It has its batches only if some of them are finished.
@@ -158,7 +162,7 @@ async fn state_of(
     }
 
     // As in Kafka, the stored start offset stays before the records that the latest write has finished. Only the
-    // batches tell which these are. A read with the stored leader epoch changes nothing, and fences nobody.
+    // batches show which these are. A read with the stored leader epoch changes nothing, and fences no leader.
     Box::pin(monitor.share_state.read(key, leader_epoch)).await
 }
 

@@ -35,12 +35,13 @@ struct Shared {
     published: watch::Receiver<i64>,
     /// The number of calls that have needed the committed metadata.
     calls: AtomicU64,
-    /// How many of them had begun before the last request to the controller. The partitions of a reset share a request.
+    /// How many of the `calls` had begun before the last request to the controller. The partitions of a reset share a
+    /// request.
     confirmed_calls: Mutex<u64>,
 }
 
 impl LocalCalls {
-    /// `published` is the offset of the metadata that the coordinator has followed.
+    /// Wraps the coordinator. `published` is the offset of the metadata that the coordinator has followed.
     pub(super) fn new(
         coordinator: ShareCoordinator,
         controller: ControllerHandle,

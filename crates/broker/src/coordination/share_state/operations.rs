@@ -79,7 +79,8 @@ macro_rules! no_output {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StateRead {
     leader_epoch: LeaderEpoch,
-    /// Kafka's brokers do not ask for it, and so get exactly Kafka's response.
+    /// Whether the epoch of the offsets is asked for. Kafka's brokers do not ask for it, and so get exactly Kafka's
+    /// response.
     wants_offsets_epoch: bool,
 }
 
@@ -99,7 +100,7 @@ pub(crate) struct StateDeletion;
 /// Reads the summary of the state.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SummaryRead {
-    /// As in a [`StateRead`].
+    /// Whether the epoch of the offsets is asked for, as in a [`StateRead`].
     pub(crate) wants_offsets_epoch: bool,
 }
 

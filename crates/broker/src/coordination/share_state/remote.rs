@@ -1,5 +1,5 @@
-//! Sends operations to share coordinators on other brokers. Those that wait for a connection at the same time share
-//! requests.
+//! Sends operations to share coordinators on other brokers. Operations that wait for a connection at the same time
+//! share requests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,7 +36,8 @@ pub(super) struct RemoteCalls<O: StateOperation> {
 }
 
 impl<O: StateOperation> RemoteCalls<O> {
-    /// `timeout` limits each call, including its time in the queue. `runtime` runs the background work.
+    /// Creates the queues. `timeout` limits each call, including its time in the queue. `runtime` runs the background
+    /// work.
     pub(super) fn new(peers: &Arc<BrokerConnections>, runtime: &Handle, timeout: Duration) -> Self {
         let peers = Arc::clone(peers);
         let send = move |coordinator, calls| -> BoxFuture<'static, _> {

@@ -34,10 +34,8 @@ impl FetchOperation {
 
             let copy = self.clone();
             let at = Arc::clone(&directory);
-            if let Some(loaded) = cold_read
-                .run(&mut self.limits.deadline, move || copy.wait_for_disk(&at))
-                .await
-            {
+            let loading = cold_read.run(&mut self.limits.deadline, move || copy.wait_for_disk(&at));
+            if let Some(loaded) = loading.await {
                 *self = loaded;
                 read.push(directory);
             } else {
@@ -58,6 +56,7 @@ impl FetchOperation {
             read.iter()
                 .any(|known| Arc::ptr_eq(known, partition.directory()))
         };
+
         let next = results
             .find(|(partition, result)| !is_read(partition) && needs_disk(partition, result));
         next.map(|(partition, _)| Arc::clone(partition.directory()))
@@ -85,10 +84,8 @@ impl FetchOperation {
             }
 
             let target = &self.context.targets[index];
-            if let Err(error) = partition
-                .reader()
-                .load(slice, Offset(target.position.offset))
-            {
+            let offset = Offset(target.position.offset);
+            if let Err(error) = partition.reader().load(slice, offset) {
                 let error = partition.read_error(error).error_code();
                 self.results[index] = ReadResult::failed(target.partition, error, true);
                 self.is_urgent = true;

@@ -14,7 +14,7 @@ struct CachedPartition {
     /// The values in the last response that included the partition.
     high_watermark: i64,
     log_start_offset: i64,
-    /// Its key among the idle partitions, while it is one of them.
+    /// The partition's key among the idle partitions, while it is one of them.
     idle_as: Option<PartitionKey>,
 }
 
@@ -101,7 +101,7 @@ impl FetchSession {
             .map(|place| (*place, self.partitions[place].target.clone()))
     }
 
-    /// What is woken by marks. `None` if no partition is idle.
+    /// The waiter that marks wake. `None` if no partition is idle.
     pub(super) fn marks(&self) -> Option<Arc<FetchWaiter>> {
         (!self.idle.is_empty()).then(|| Arc::clone(self.idle.waiter()))
     }
@@ -115,13 +115,13 @@ impl FetchSession {
     ) {
         if terms != self.terms {
             self.idle = IdlePartitions::new(terms.follower);
-            self.partitions
-                .values_mut()
-                .for_each(|cached| cached.idle_as = None);
+            for cached in self.partitions.values_mut() {
+                cached.idle_as = None;
+            }
             self.active.extend(self.partitions.keys());
         }
 
-        // Also if they are equal, because only clones of the same ACLs are quick to compare.
+        // Equal terms are replaced, too, because only clones of the same ACLs are quick to compare.
         self.terms = terms;
 
         for target in targets {
@@ -132,16 +132,14 @@ impl FetchSession {
             if let Some(place) = self.places.remove(key) {
                 self.active.remove(&place);
 
-                if let Some(key) = self
-                    .partitions
-                    .remove(&place)
-                    .and_then(|cached| cached.idle_as)
-                {
+                let removed = self.partitions.remove(&place);
+                if let Some(key) = removed.and_then(|cached| cached.idle_as) {
                     self.idle.remove(key);
                 }
             }
         }
 
+        // The request visits the partitions that were marked since the last one.
         while self.take_marked().is_some() {}
         self.idle.note_fetch();
     }
@@ -174,6 +172,7 @@ impl FetchSession {
     fn push(&mut self, cached: CachedPartition) -> u64 {
         let place = self.next_place;
         self.next_place += 1;
+
         self.places.insert(
             (cached.target.topic.clone(), cached.target.partition),
             place,
@@ -206,6 +205,7 @@ impl FetchSession {
         let has_news = cached.has_news(found);
         cached.remember(found);
 
+        // A partition with records moves to the end of the order.
         if found.has_records
             && let Some(cached) = self.partitions.remove(&place)
         {
@@ -225,6 +225,7 @@ impl FetchSession {
         let is_idle = |partition: &Partition, cached: &CachedPartition| {
             visit(partition, &cached.target).is_some_and(|found| !cached.has_news(&found))
         };
+
         self.idle
             .check(|partition, place| is_idle(partition, &self.partitions[place]));
 

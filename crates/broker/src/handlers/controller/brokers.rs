@@ -12,6 +12,7 @@ use super::decide_request;
 use crate::metadata::controller_change::error_fields;
 use crate::request::controller_context::{ControllerContext, NO_REDIRECTION};
 
+/// Handles BrokerRegistration.
 pub(crate) async fn register(context: ControllerContext<'_>) -> Result<Outcome, DecodeError> {
     let (mut request, complete) = match context.decode_authorized::<BrokerRegistrationRequest>()? {
         Ok(authorized) => authorized,
@@ -19,18 +20,17 @@ pub(crate) async fn register(context: ControllerContext<'_>) -> Result<Outcome, 
     };
 
     // If a listener has no host, the others reach the broker at the address from which it has reached this controller.
-    for listener in request
-        .listeners
-        .iter_mut()
-        .filter(|listener| listener.host.is_empty())
-    {
-        listener.host = context.connection.peer_address().ip().to_string();
+    for listener in &mut request.listeners {
+        if listener.host.is_empty() {
+            listener.host = context.connection.peer_address().ip().to_string();
+        }
     }
 
     context.state.lost_brokers.on_registration(&request).await;
     decide_request(context, request, complete).await
 }
 
+/// Handles BrokerHeartbeat, and watches the connection of an unfenced broker.
 pub(crate) async fn heartbeat(context: ControllerContext<'_>) -> Result<Outcome, DecodeError> {
     let request = match context.decode_authorized::<BrokerHeartbeatRequest>()? {
         Ok((request, _)) => request,
@@ -45,9 +45,9 @@ pub(crate) async fn heartbeat(context: ControllerContext<'_>) -> Result<Outcome,
         .ask_here(request, context.requester.clone())
         .await;
 
-    if answer
-        .as_ref()
-        .is_ok_and(|answer| answer.error_code == ErrorCode::None.code() && !answer.is_fenced)
+    if let Ok(response) = &answer
+        && response.error_code == ErrorCode::None.code()
+        && !response.is_fenced
     {
         context
             .state

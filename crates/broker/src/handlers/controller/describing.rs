@@ -28,6 +28,7 @@ pub(crate) async fn cluster(context: ControllerContext<'_>) -> Result<Outcome, D
         Ok(authorized) => authorized,
         Err(denial) => return Ok(denial),
     };
+
     let (error, message) = match request.endpoint_type {
         _ if !features::describes_controllers(&context.state.controller.image()) => {
             let message = "Direct-to-controller communication is not supported with the current MetadataVersion.";
@@ -77,21 +78,13 @@ pub(crate) async fn cluster(context: ControllerContext<'_>) -> Result<Outcome, D
         described(node_id, host, endpoint.port)
     });
 
-    let mut ids: BTreeSet<i32> = context
-        .state
-        .controller
-        .voters()
-        .into_iter()
-        .map(|(id, _)| id)
-        .collect();
-
+    let controller = &context.state.controller;
+    let mut ids: BTreeSet<i32> = controller.voters().into_iter().map(|(id, _)| id).collect();
     ids.extend(
-        context
-            .state
-            .controller
+        controller
             .image()
             .controllers()
-            .map(|controller| controller.id),
+            .map(|registered| registered.id),
     );
 
     let others = ids
@@ -119,11 +112,13 @@ pub(crate) async fn cluster(context: ControllerContext<'_>) -> Result<Outcome, D
     Ok(context.answer_now(response))
 }
 
+/// Handles DescribeAcls.
 pub(crate) async fn acls(context: ControllerContext<'_>) -> Result<Outcome, DecodeError> {
     let (request, complete) = match context.decode_authorized::<DescribeAclsRequest>()? {
         Ok(authorized) => authorized,
         Err(denial) => return Ok(denial),
     };
+
     let state = context.state;
     match describe_acls::respond(
         &state.controller.image(),
@@ -140,11 +135,13 @@ pub(crate) async fn acls(context: ControllerContext<'_>) -> Result<Outcome, Deco
     }
 }
 
+/// Handles DescribeQuorum.
 pub(crate) async fn quorum(context: ControllerContext<'_>) -> Result<Outcome, DecodeError> {
     let (request, complete) = match context.decode_authorized::<DescribeQuorumRequest>()? {
         Ok(authorized) => authorized,
         Err(denial) => return Ok(denial),
     };
+
     let now_ms = context.state.environment.clock.now_ms();
     let state = context.state.controller.quorum_state();
     let mut response = describe_quorum::respond(&request, state, &context.state.config, now_ms);
@@ -153,17 +150,19 @@ pub(crate) async fn quorum(context: ControllerContext<'_>) -> Result<Outcome, De
     Ok(context.answer_as_controller(response))
 }
 
+/// Handles DescribeConfigs.
 pub(crate) async fn configs(context: ControllerContext<'_>) -> Result<Outcome, DecodeError> {
     let (request, complete) = match context.decode_authorized::<DescribeConfigsRequest>()? {
         Ok(authorized) => authorized,
         Err(denial) => return Ok(denial),
     };
+
     let state = context.state;
     let node_id = state.config.node_id;
     let image = &*state.controller.image();
     let loggers = &*state.loggers;
-    let mut dynamic = DynamicConfig::new(Arc::clone(&state.config));
 
+    let mut dynamic = DynamicConfig::new(Arc::clone(&state.config));
     // Settings that contradict each other have no effect. The active controller refuses them where it can.
     let _ = dynamic.update(
         image.broker_overrides(None),
@@ -184,12 +183,14 @@ pub(crate) async fn configs(context: ControllerContext<'_>) -> Result<Outcome, D
     Ok(context.answer_now(response))
 }
 
+/// Handles ListPartitionReassignments.
 pub(crate) async fn reassignments(context: ControllerContext<'_>) -> Result<Outcome, DecodeError> {
     let (request, complete) =
         match context.decode_authorized::<ListPartitionReassignmentsRequest>()? {
             Ok(authorized) => authorized,
             Err(denial) => return Ok(denial),
         };
+
     let mut response =
         list_partition_reassignments::respond(&context.state.controller.image(), request);
     complete(&mut response);

@@ -17,7 +17,8 @@ use tokio::time::sleep;
 
 use crate::request::controller_context::{ControllerContext, NO_REDIRECTION};
 
-/// Keeps Apache Kafka from asking again at once. A voter that looks for its leader asks the others only afterwards.
+/// The delay of each response, which keeps Apache Kafka from asking again at once. A voter that looks for its leader
+/// asks the others only afterwards.
 const DELAY: Duration = Duration::from_millis(100);
 /// The first version of Fetch that a controller sends. Early ones have no error for the whole request.
 const FETCH_FROM: i16 = 12;

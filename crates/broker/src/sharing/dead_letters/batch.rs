@@ -14,26 +14,27 @@ const LETTER_OVERHEAD_BYTES_MAX: usize = 40;
 /// Batches of the source partition, from which letters copy keys and values.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Originals {
-    /// The last one may be incomplete.
+    /// The batches. The last one may be incomplete.
     pub(super) batches: Bytes,
-    /// The first batch may contain records below this offset, which are deleted and must not appear again.
+    /// The start of the log. The first batch may contain records below this offset, which are deleted and must not
+    /// appear again.
     pub(super) log_start_offset: Offset,
     /// With limited memory, the records of a batch that takes more bytes when it is unpacked count as unreadable.
     pub(super) unpacked_bytes_max: Option<usize>,
-    /// Whether letters copy from them. Otherwise they only show which offsets have no record.
+    /// Whether letters copy from the batches. Otherwise they only show which offsets have no record.
     pub(super) are_copied: bool,
 }
 
 /// The first letters of some ranges.
 #[derive(Clone, Debug)]
 pub(super) struct LetterBatch {
-    /// Empty if all offsets are omitted.
+    /// The encoded batch. It is empty if all offsets are omitted.
     pub(super) bytes: Bytes,
-    /// The last source offset that it covers.
+    /// The last source offset that the batch covers.
     pub(super) last_offset: Offset,
-    /// The letters that should contain their record, and have only headers.
+    /// The number of letters that should contain their record, and have only headers.
     pub(super) uncopied: usize,
-    /// The offsets that need no letter.
+    /// The number of offsets that need no letter.
     pub(super) omitted: u64,
 }
 
@@ -86,33 +87,39 @@ pub(super) fn build(
             offsets.next_if(|(offset, _)| *offset <= header.last_offset())
         {
             let decoded = decoded.get_or_insert_with(|| unpack(&batch).ok());
-            let known = decoded.as_deref().filter(|_| offset >= log_start_offset.0);
-            let index = known.and_then(|records| {
-                records
-                    .binary_search_by_key(&offset, |record| record.offset)
-                    .ok()
-            });
-            let original = known
-                .zip(index)
-                .map(|(records, index)| &records[index])
-                .filter(|_| !header.is_control());
+            let known = if offset >= log_start_offset.0 {
+                decoded.as_deref()
+            } else {
+                None
+            };
+            let original = match known {
+                Some(records) if !header.is_control() => {
+                    let index = records.binary_search_by_key(&offset, |record| record.offset);
+                    index.ok().map(|index| &records[index])
+                }
+                _ => None,
+            };
+            let copied = if are_copied { original } else { None };
+
             if known.is_some()
                 && original.is_none()
                 && range.cause == DeadLetterCause::DeliveryCountExceeded
             {
                 letters.last_offset = offset;
-                omitted = omitted + 1;
-            } else if !letters.add(offset, range, original.filter(|_| are_copied)) {
+                omitted += 1;
+            } else if !letters.add(offset, range, copied) {
                 break 'batches;
             }
         }
     }
 
     if letters.batch.count() == 0 && omitted == 0 {
-        while offsets
-            .next()
-            .is_some_and(|(offset, range)| letters.add(offset, range, None))
-        {}
+        // The originals cover none of the offsets, so the letters have only headers.
+        for (offset, range) in offsets {
+            if !letters.add(offset, range, None) {
+                break;
+            }
+        }
     }
 
     LetterBatch {
@@ -195,8 +202,10 @@ impl Letters<'_> {
             LETTER_OVERHEAD_BYTES_MAX + header_bytes + content.map(Bytes::len).sum::<usize>()
         };
 
-        let original = original
-            .filter(|_| BatchHeader::SIZE_BYTES + size_bytes(original) <= self.size_bytes_max);
+        // A record that is too large for any batch is not copied.
+        let fits = BatchHeader::SIZE_BYTES + size_bytes(original) <= self.size_bytes_max;
+        let original = if fits { original } else { None };
+
         let limit = self.size_bytes_max.min(BATCH_BYTES_MAX);
         if self.batch.count() > 0 && self.batch.size_bytes() + size_bytes(original) > limit {
             return false;
@@ -332,7 +341,7 @@ mod tests {
                 );
 
                 next = batch.last_offset.0 + 1;
-                count = count + values(&batch).len();
+                count += values(&batch).len();
             }
 
             assert_eq!((next, count), (100, 100));

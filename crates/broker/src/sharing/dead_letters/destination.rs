@@ -40,13 +40,12 @@ pub(super) fn find(
     source: PartitionIndex,
 ) -> Result<Destination, WriteError> {
     let group = ShareGroupConfig::resolve(server, &image.group_overrides(group_id));
-    let Some(name) = group
-        .dead_letter_topic
-        .filter(|_| features::has_dead_letter_queues(image))
-    else {
-        return Err(WriteError::Permanent(
-            "the group no longer has a dead-letter queue".to_owned(),
-        ));
+    let name = match group.dead_letter_topic {
+        Some(name) if features::has_dead_letter_queues(image) => name,
+        _ => {
+            let reason = "the group no longer has a dead-letter queue";
+            return Err(WriteError::Permanent(reason.to_owned()));
+        }
     };
 
     check(image, server, &name).map_err(|problem| WriteError::Permanent(problem.reason))?;
@@ -55,13 +54,8 @@ pub(super) fn find(
         return Ok(Destination::Missing(name));
     };
 
-    let partition = PartitionIndex(
-        source.0
-            % i32::try_from(topic.partition_count())
-                .unwrap_or(i32::MAX)
-                .max(1),
-    );
-
+    let partition_count = i32::try_from(topic.partition_count()).unwrap_or(i32::MAX);
+    let partition = PartitionIndex(source.0 % partition_count.max(1));
     let Some(leader) = topic
         .partition(partition)
         .and_then(|partition| partition.leader)
@@ -96,16 +90,17 @@ pub(super) fn check(image: &Image, server: &ServerConfig, name: &TopicName) -> R
             reason,
         })
     } else if image.topic(name).is_none() {
+        if server.errors_deadletterqueue_auto_create_topics_enable {
+            return Ok(());
+        }
+
         let reason = format!(
             "the topic {name} does not exist, and errors.deadletterqueue.auto.create.topics.enable is false"
         );
-        server
-            .errors_deadletterqueue_auto_create_topics_enable
-            .then_some(())
-            .ok_or(Problem {
-                cause: "missing",
-                reason,
-            })
+        Err(Problem {
+            cause: "missing",
+            reason,
+        })
     } else if image
         .topic_override(name, GROUP_ENABLE)
         .is_some_and(is_enabled)

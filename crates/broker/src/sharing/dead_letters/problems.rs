@@ -31,10 +31,8 @@ pub(crate) fn find(
         };
 
         let sources = Vec::from_iter(reads.get(group_id.as_str()).into_iter().flatten().copied());
-        Some((
-            group_id.clone(),
-            check(image, server, group_id, &sources).err()?,
-        ))
+        let problem = check(image, server, group_id, &sources).err()?;
+        Some((group_id.clone(), problem))
     };
 
     image.configured().filter_map(of_group).collect()
@@ -90,13 +88,14 @@ fn check(
         return too_small(format!("a letter needs up to {needed}"));
     }
 
-    let copied = sources
+    if !group.dead_letter_copy_record_enable {
+        return Ok(());
+    }
+
+    let sizes = sources
         .iter()
-        .filter(|_| group.dead_letter_copy_record_enable);
-    match copied
-        .map(|topic| (batch_bytes_max(&config_of(topic)), topic))
-        .max()
-    {
+        .map(|topic| (batch_bytes_max(&config_of(topic)), topic));
+    match sizes.max() {
         Some((size, topic)) if limit < size => {
             too_small(format!("a record of {topic} can have {size}"))
         }

@@ -16,12 +16,12 @@ use super::writing::refusal;
 use super::{Phase, Services, SharePartition};
 use crate::fetching::cold_read::offset_for_timestamp;
 
-/// The limit on [`unrecorded_reads`](Services::unrecorded_reads), which deleted groups would leave behind.
+/// The limit on [`unrecorded_reads`](Services::unrecorded_reads), where the entries of deleted groups would pile up.
 const UNRECORDED_READS_MAX: usize = 10_000;
 /// How long the search for the start of a new group waits for remote storage. The next fetch searches again.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// The start offset, if there is one, and the batches. `None` if a delivery state is unknown.
+/// Returns the start offset, if there is one, and the batches. Returns `None` if a delivery state is unknown.
 pub(super) fn decode(stored: &ShareState) -> Option<(Option<Offset>, Vec<StateBatch>)> {
     let convert = |batch: &dohle_share_coordinator::StateBatch| {
         let first_offset = Offset(batch.first_offset);
@@ -37,14 +37,12 @@ pub(super) fn decode(stored: &ShareState) -> Option<(Option<Offset>, Vec<StateBa
 
     let start_offset =
         (stored.start_offset != UNINITIALIZED_START_OFFSET).then_some(Offset(stored.start_offset));
-    Some((
-        start_offset,
-        stored
-            .state_batches
-            .iter()
-            .map(convert)
-            .collect::<Option<_>>()?,
-    ))
+    let batches = stored
+        .state_batches
+        .iter()
+        .map(convert)
+        .collect::<Option<_>>()?;
+    Some((start_offset, batches))
 }
 
 impl SharePartition {
@@ -67,8 +65,10 @@ impl SharePartition {
         let key = &self.key;
         let leader_epoch = self.state.lock().leader_epoch;
         let failed = |error| self.load_error(error);
+
         let (mut read_in, mut stored) = self.read_first(leader_epoch).await.map_err(failed)?;
         let delivered_in = (read_in < self.leading_since).then_some(read_in);
+
         let window = loop {
             // This leader has yet to hear of a later epoch, so its log says nothing about these offsets.
             if stored.offsets_epoch > Some(leader_epoch) {
@@ -80,7 +80,7 @@ impl SharePartition {
                 break window;
             }
 
-            if let Some(window) = window.as_ref().filter(|_| is_initialized) {
+            if is_initialized && let Some(window) = &window {
                 stored = ShareState {
                     start_offset: window.start_offset().0,
                     state_batches: Vec::new(),
@@ -88,14 +88,13 @@ impl SharePartition {
                 };
             }
 
+            // Until this read, the earlier leader could still write.
             let fenced = persister.read(key, leader_epoch).await.map_err(failed)?;
-            // Until now, the earlier leader could still write.
-            if fenced
-                == (ShareState {
-                    offsets_epoch: fenced.offsets_epoch,
-                    ..stored.clone()
-                })
-            {
+            let expected = ShareState {
+                offsets_epoch: fenced.offsets_epoch,
+                ..stored.clone()
+            };
+            if fenced == expected {
                 break window;
             }
 
@@ -169,20 +168,28 @@ impl SharePartition {
             tracing::error!(share_partition = %key, "the state of a share partition has an unknown delivery state");
             return Err(Some(ErrorCode::UnknownServerError));
         };
+
         let Some(start_offset) = start_offset else {
             return Ok((None, false));
         };
 
         let mut window = Window::restore(start_offset, &batches, &settings);
         let reached = StateBatch::end_of(start_offset, &batches);
-        let by_deliveries =
-            self.first_new_offset(reached, delivered_in.filter(|_| !batches.is_empty()));
+
+        let delivered_in = if batches.is_empty() {
+            None
+        } else {
+            delivered_in
+        };
+        let by_deliveries = self.first_new_offset(reached, delivered_in);
+
         let epoch = stored
             .offsets_epoch
             .filter(|epoch| *epoch < self.leading_since);
         let by_offsets_epoch = epoch
             .and_then(|it| self.log.end_of_earlier_epoch(it))
             .filter(|end| reached > *end);
+
         let Some(first_new) = by_deliveries.into_iter().chain(by_offsets_epoch).min() else {
             return Ok((Some(window), false));
         };
@@ -239,12 +246,16 @@ impl SharePartition {
         }
 
         let end_of = |epoch| self.log.end_offset_for_epoch(epoch).map(|(_, end)| end);
-        let inherited_end =
-            (self.leading_since.0 > 0).then(|| end_of(LeaderEpoch(self.leading_since.0 - 1)))??;
+        if self.leading_since.0 <= 0 {
+            return None;
+        }
+
+        let inherited_end = end_of(LeaderEpoch(self.leading_since.0 - 1))?;
 
         match delivered_in {
             // The end of that epoch alone proves nothing: a leader may keep the epoch of its read while it leads.
-            Some(epoch) => end_of(epoch).filter(|_| reached > inherited_end),
+            Some(epoch) if reached > inherited_end => end_of(epoch),
+            Some(_) => None,
             None => (reached > reader.log_end_offset()).then_some(inherited_end),
         }
     }
@@ -256,23 +267,13 @@ impl SharePartition {
             OffsetReset::Earliest => return Ok(self.log.reader().log_start_offset()),
             OffsetReset::ByDuration(age) => i64::try_from(age.as_millis()).unwrap_or(i64::MAX),
         };
-        let timestamp = self
-            .services
-            .environment
-            .clock
-            .now_ms()
-            .saturating_sub(age)
-            .max(0);
+
+        let now_ms = self.services.environment.clock.now_ms();
+        let timestamp = now_ms.saturating_sub(age).max(0);
 
         let deadline = Instant::now() + SEARCH_TIME_MAX;
-        let found = match offset_for_timestamp(
-            &self.log,
-            Some(timestamp),
-            self.log.high_watermark(),
-            deadline,
-        )
-        .await
-        {
+        let end = self.log.high_watermark();
+        let found = match offset_for_timestamp(&self.log, Some(timestamp), end, deadline).await {
             // Share consumers expect neither of these.
             Err(ErrorCode::RequestTimedOut) => None,
             Err(ErrorCode::UnknownTopicOrPartition) => return Err(ErrorCode::UnknownTopicId),
@@ -296,6 +297,7 @@ impl SharePartition {
         state.window = window;
         state.lease.allow_writes(began);
         state.wants_verification = state.lease.is_awaited();
+
         self.plan_expiry(state);
         self.write_if_due(state);
         self.send_dead_letters(state);

@@ -1,4 +1,4 @@
-//! Tells the [sessions](crate::sharing::session) in which a share partition is idle of its first news.
+//! Informs the [sessions](crate::sharing::session) in which a share partition is idle of its first news.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,15 +9,16 @@ use super::{Phase, SharePartition, State};
 use crate::sharing::waiters::Marks;
 
 impl SharePartition {
-    /// Whether a fetch could find more in it than that it is empty or full.
+    /// Whether a fetch could find more in the share partition than that it is empty or full.
     pub(in crate::sharing) fn has_news(&self) -> bool {
-        // Not under the lock of the state, which the watcher takes.
+        // This is not checked under the lock of the state, which the watcher takes.
         let is_current = self.is_current();
         let state = self.state.lock();
         !is_current || state.phase != Phase::Active || self.has_records(&state)
     }
 
-    /// Returns whether it has no news. If so, the next ones leave a mark.
+    /// Makes the share partition idle in a session if it has no news, and returns whether it has done so. The next news
+    /// then leaves a mark.
     pub(in crate::sharing) fn begin_idleness(
         &self,
         marks: &Arc<Marks>,
@@ -37,7 +38,7 @@ impl SharePartition {
         !has_news
     }
 
-    /// `last_fetch` is when the session last asked for its records.
+    /// Ends the idleness in a session. `last_fetch` is when the session last asked for its records.
     pub(in crate::sharing) fn end_idleness(&self, marks: &Marks, last_fetch: Instant) {
         let mut state = self.state.lock();
         state

@@ -11,8 +11,9 @@ use super::{Phase, SharePartition, State};
 const TENURE: Duration = Duration::from_secs(10);
 
 impl SharePartition {
-    /// Its place among those that can be unloaded, if it is one of them. The lowest goes first: one that has ended,
-    /// then one for which no fetch waits, then the oldest. Starts writing the start offset if only that is missing.
+    /// The place of the share partition among those that can be unloaded, if it is one of them. The lowest goes first:
+    /// one that has ended, then one for which no fetch waits, then the oldest. Starts writing the start offset if only
+    /// that is missing.
     pub(in crate::sharing) fn prepare_unloading(self: &Arc<Self>) -> Option<(bool, bool, Instant)> {
         let state = &mut *self.state.lock();
         if self.is_dispensable(state) && state.phase == Phase::Active {
@@ -28,7 +29,7 @@ impl SharePartition {
         ))
     }
 
-    /// Closes it if the stored state continues its window, and returns whether it has.
+    /// Closes the share partition if the stored state continues its window, and returns whether it has.
     pub(in crate::sharing) fn unload(&self) -> bool {
         let mut state = self.state.lock();
         let is_stored =
@@ -37,7 +38,7 @@ impl SharePartition {
             return false;
         }
 
-        // Under the same lock, so that no fetch acquires records in between.
+        // The phase changes under the same lock, so that no fetch acquires records in between.
         state.phase = Phase::Closed;
         drop(state);
         self.close();

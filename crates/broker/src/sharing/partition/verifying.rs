@@ -19,13 +19,15 @@ impl SharePartition {
 
     /// The epoch that this leadership has by now. `None` if it has ended.
     pub(super) fn current_epoch(&self) -> Option<LeaderEpoch> {
-        self.log
-            .leader_epoch()
-            .filter(|_| self.log.leading_since() == Some(self.leading_since))
+        let epoch = self.log.leader_epoch()?;
+
+        // This is checked last, so that the epoch cannot be that of a later leadership.
+        let is_same_leadership = self.log.leading_since() == Some(self.leading_since);
+        is_same_leadership.then_some(epoch)
     }
 
     /// Reads the state again for a member that is new to the partition. The group may have been empty, while a session
-    /// that nobody closed has kept the window.
+    /// that was never closed has kept the window.
     pub(in crate::sharing) fn verify(self: &Arc<Self>) {
         self.start_verifying(&mut self.state.lock());
     }
@@ -77,6 +79,7 @@ impl SharePartition {
             .persister
             .read(&self.key, leader_epoch)
             .await?;
+
         let state = &mut *self.state.lock();
         state.leader_epoch = leader_epoch;
 
@@ -114,8 +117,11 @@ impl SharePartition {
     pub(super) async fn write_nothing(&self) -> Result<(), ShareStateError> {
         let update = {
             let state = self.state.lock();
-            let is_needed = state.phase == Phase::Active && state.lease.is_awaited();
-            let Some(state_epoch) = state.state_epoch.filter(|_| is_needed) else {
+            if state.phase != Phase::Active || !state.lease.is_awaited() {
+                return Ok(());
+            }
+
+            let Some(state_epoch) = state.state_epoch else {
                 return Ok(());
             };
 

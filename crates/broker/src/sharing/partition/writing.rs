@@ -10,8 +10,8 @@ use dohle_share_partitions::{DeadLetterRange, StateWrite};
 use super::{Phase, Refusal, SharePartition, State, UnwrittenAcknowledgement};
 use crate::sharing::dead_letters::{DeadLetters, LeadershipEnded};
 
-/// The pause before a failed write is repeated, unless an acknowledgement needs one earlier.
-const WRITE_RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// The delay before a failed write is repeated, unless an acknowledgement needs one earlier.
+const WRITE_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// What a client learns of an error of the share coordinator.
 pub(super) fn refusal(error: ShareStateError) -> Refusal {
@@ -51,15 +51,17 @@ impl SharePartition {
         }
     }
 
+    /// The task that writes and verifies the state. It runs until nothing is left to do.
     async fn write(self: Arc<Self>) {
         while let Some(is_verified) = self.begin_turn() {
-            // The coordinator would take a write of a deleted group's window for one of its successor.
+            // The coordinator would mistake a write of a deleted group's window for one of its successor.
             let verified = if is_verified {
                 Ok(())
             } else {
                 self.read_again().await
             };
             let verified = verified.inspect_err(|error| self.note_failure(error));
+
             let Some((update, acknowledgements)) = self.begin_write() else {
                 if verified.is_ok()
                     && let Err(error) = self.write_nothing().await
@@ -71,7 +73,6 @@ impl SharePartition {
             };
 
             let sent = self.now();
-
             let result = match verified {
                 Ok(()) => self
                     .services
@@ -115,7 +116,6 @@ impl SharePartition {
         }
 
         state.is_writing = false;
-
         let acknowledgements = std::mem::take(&mut state.unwritten);
         drop(state);
 
@@ -162,7 +162,7 @@ impl SharePartition {
         if is_written {
             self.renew_lease(state, sent);
         } else {
-            self.check_locks_at(state, now + WRITE_RETRY_PAUSE);
+            self.check_locks_at(state, now + WRITE_RETRY_DELAY);
         }
 
         if !is_written || settings.backoff.is_on() {
@@ -202,16 +202,12 @@ impl SharePartition {
         state.dead_letter_task = Some(self.services.spawn(async move {
             let group_id = Arc::clone(share.key.group_id());
             let source = Arc::clone(&share.log);
-            match share
-                .services
-                .dead_letters
-                .write(DeadLetters {
-                    group_id,
-                    source,
-                    ranges: ranges.clone(),
-                })
-                .await
-            {
+            let letters = DeadLetters {
+                group_id,
+                source,
+                ranges: ranges.clone(),
+            };
+            match share.services.dead_letters.write(letters).await {
                 Ok(()) => share.archive(&ranges),
                 Err(LeadershipEnded) => share.close(),
             }
@@ -221,9 +217,10 @@ impl SharePartition {
     fn archive(self: &Arc<Self>, ranges: &[DeadLetterRange]) {
         let state = &mut *self.state.lock();
         if state.dead_letter_task.take().is_some() {
-            ranges
-                .iter()
-                .for_each(|range| state.window.end_dead_letters(range));
+            for range in ranges {
+                state.window.end_dead_letters(range);
+            }
+
             self.write_if_due(state);
             self.send_dead_letters(state);
             self.wake_next(state);

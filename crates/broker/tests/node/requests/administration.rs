@@ -1,4 +1,4 @@
-//! The same for cluster administration.
+//! Requests for cluster administration, and the errors in their responses.
 
 use bytes::Bytes;
 use dohle_model::Uuid;

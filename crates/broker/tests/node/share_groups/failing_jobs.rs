@@ -269,14 +269,18 @@ fn poisoned_job_takes_no_jobs_of_other_partitions_along() {
                 assert_eq!(response.responses[0].partitions[0].error_code, 0);
             }
 
-            processed.extend(polled.into_iter().filter(|_| kind == ACCEPT));
+            if kind == ACCEPT {
+                processed.extend(polled);
+            }
 
-            for index in (0..PARTITIONS).filter(|_| round == 0) {
-                client
-                    .produce(TOPIC, index, &vec!["job".to_owned(); JOBS])
-                    .await
-                    .unwrap()
-                    .unwrap();
+            if round == 0 {
+                for index in 0..PARTITIONS {
+                    client
+                        .produce(TOPIC, index, &vec!["job".to_owned(); JOBS])
+                        .await
+                        .unwrap()
+                        .unwrap();
+                }
             }
         }
 
