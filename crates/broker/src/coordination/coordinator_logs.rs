@@ -152,7 +152,7 @@ fn append_error(error: &ProduceError) -> LogAccessError {
             LogAccessError::NotEnoughReplicas
         }
         ProduceError::ReadOnly(reason) => LogAccessError::Refused(reason.error_code()),
-        ProduceError::BehindRefusedBatch(error) => LogAccessError::Refused(*error),
+        ProduceError::AfterRefusedBatch(error) => LogAccessError::Refused(*error),
         ProduceError::TimedOut { .. } => LogAccessError::TimedOut,
         ProduceError::Append(error) => match &**error {
             AppendError::Producer(error) => LogAccessError::Refused(error.error_code()),

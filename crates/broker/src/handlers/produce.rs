@@ -540,7 +540,7 @@ fn not_appended(
         ProduceError::TimedOut { appended: None }
         | ProduceError::NotLeader
         | ProduceError::NotHosted
-        | ProduceError::BehindRefusedBatch(_)
+        | ProduceError::AfterRefusedBatch(_)
         | ProduceError::Storage(_) => failed,
     }
 }

@@ -51,7 +51,7 @@ pub enum ProduceError {
     ReadOnly(ReadOnly),
     /// An earlier batch of the producer has failed with this transient error, and has to be written first.
     #[error("an earlier batch of the producer has failed, and has not come again")]
-    BehindRefusedBatch(ErrorCode),
+    AfterRefusedBatch(ErrorCode),
 }
 
 impl ProduceError {
@@ -61,7 +61,7 @@ impl ProduceError {
         match self {
             Self::Append(error) => error.error_code(),
             Self::ReadOnly(reason) => reason.error_code(),
-            Self::BehindRefusedBatch(error) => *error,
+            Self::AfterRefusedBatch(error) => *error,
             Self::NotLeader => ErrorCode::NotLeaderOrFollower,
             Self::NotEnoughReplicas { .. } | Self::NoSpace(_) => ErrorCode::NotEnoughReplicas,
             Self::TimedOut { .. } => ErrorCode::RequestTimedOut,

@@ -257,7 +257,7 @@ impl Partition {
             }
 
             match error {
-                Some(error) => append.refuse(ProduceError::BehindRefusedBatch(error)),
+                Some(error) => append.refuse(ProduceError::AfterRefusedBatch(error)),
                 None => pending.push(append),
             }
         }
