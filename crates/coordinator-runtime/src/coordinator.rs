@@ -80,8 +80,8 @@ pub trait Coordinator: Sized + Send + 'static {
     /// itself be applied before the next input is decided. See the crate documentation.
     fn needs_settled_state(&self, input: &Input<Self>) -> bool;
 
-    /// Whether a timer deletes state because of its age. It is decided at the earliest time that may be right, and waits
-    /// while that is unknown.
+    /// Whether a timer deletes state because of its age. It is decided at the earliest time that may be right, and
+    /// waits while that is unknown.
     fn deletes_by_time(_timer: &Self::Timer) -> bool {
         false
     }
