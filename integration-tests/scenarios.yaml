@@ -48,7 +48,7 @@
 - id: produce-after-expiry
   about: >-
     A partition forgets an idempotent producer, which then sends to it and to another partition together, with a further
-    record closely behind. Each record is in the log exactly once, in order.
+    record right after them. Each record is in the log exactly once, in order.
   not_for:
     kafka-go: it has no idempotent producer
 

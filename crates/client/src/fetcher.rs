@@ -327,7 +327,7 @@ impl Fetcher {
                 self.backoff.reset();
             }
 
-            let delay = self.backoff.next_pause();
+            let delay = self.backoff.next_delay();
             self.look_up_at(now + delay);
         }
     }

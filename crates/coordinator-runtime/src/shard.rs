@@ -242,7 +242,7 @@ pub(crate) async fn run<C: Coordinator>(
         tokio::select! {
             biased;
             _ = &mut stop => return,
-            () = tokio::time::sleep(backoff.next_pause()) => {}
+            () = tokio::time::sleep(backoff.next_delay()) => {}
         }
 
         status.set(ShardStatus::LOADING);

@@ -43,7 +43,7 @@ impl Rejections {
 
         if let Some(last) = self.0.get(&fingerprint) {
             let elapsed = Duration::from_millis(u64::try_from(now - last.at).unwrap_or(0));
-            if elapsed < last.backoff.current_pause() {
+            if elapsed < last.backoff.current_delay() {
                 return Err(last.error.clone());
             }
             backoff = last.backoff;
@@ -51,7 +51,7 @@ impl Rejections {
 
         match login() {
             Err(GssError { code, message }) if WRONG_KEY.contains(&code) => {
-                let minutes = backoff.next_pause().as_secs() / 60;
+                let minutes = backoff.next_delay().as_secs() / 60;
                 let message = format!(
                     "{message}. To lock no account, this key is not tried again for {minutes} minutes; a new key in the \
                      keytab is tried at once"

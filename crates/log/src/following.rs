@@ -296,7 +296,7 @@ impl PartitionLog {
     ///
     /// # Errors
     /// The disk's error. The log must then be reopened.
-    pub fn keep_segments(
+    pub fn set_segments_aside(
         &mut self,
         kept_from: Offset,
         writer: &mut SetAsideWriter,

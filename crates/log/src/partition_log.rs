@@ -635,14 +635,14 @@ impl PartitionLog {
     /// # Errors
     /// Returns the disk's error. The log must then be reopened.
     pub fn truncate_to(&mut self, offset: Offset) -> io::Result<()> {
-        self.truncate_and_keep(offset, None)
+        self.truncate_and_set_aside(offset, None)
     }
 
     /// Like [`Self::truncate_to`], and sets the removed records aside through `writer`, if there is one.
     ///
     /// # Errors
     /// The errors of [`Self::truncate_to`].
-    pub fn truncate_and_keep(
+    pub fn truncate_and_set_aside(
         &mut self,
         offset: Offset,
         writer: Option<&mut SetAsideWriter>,

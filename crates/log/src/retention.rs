@@ -210,7 +210,7 @@ impl PartitionLog {
     ///
     /// # Errors
     /// Returns the disk's error.
-    pub fn raise_start_and_keep(
+    pub fn raise_start_and_set_aside(
         &mut self,
         start: Offset,
         kept_from: Offset,

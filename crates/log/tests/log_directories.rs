@@ -437,14 +437,16 @@ fn folders_of_deleted_partitions_are_renamed_and_later_removed() {
 
     let unique = "0123456789abcdef0123456789abcdef";
     let set_aside = directory
-        .set_aside(&partition("orders", 0), unique, "delete")
+        .rename_with_suffix(&partition("orders", 0), unique, "delete")
         .unwrap();
     assert_eq!(
         set_aside,
         Path::new(ROOT).join(format!("orders-0.{unique}-delete"))
     );
 
-    let stray = directory.set_aside(&long, unique, "stray").unwrap();
+    let stray = directory
+        .rename_with_suffix(&long, unique, "stray")
+        .unwrap();
     assert_eq!(stray.file_name().unwrap().len(), 255);
     assert!(
         stray
@@ -473,7 +475,7 @@ fn stray_folder_loses_its_list_of_segments_unless_the_directory_vouches_for_it()
         .unwrap();
 
     let stray = directory
-        .set_aside(&orders, "0123456789abcdef0123456789abcdef", "stray")
+        .rename_with_suffix(&orders, "0123456789abcdef0123456789abcdef", "stray")
         .unwrap();
     drop(directory);
 

@@ -128,7 +128,7 @@ impl fmt::Display for Founding {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FoundingState {
     /// The node does not report its founding, because it runs an earlier release or Apache Kafka.
-    Untold,
+    Unreported,
     /// The node has no committed metadata.
     Empty,
     /// The node has metadata without an identity.
@@ -146,7 +146,7 @@ impl FoundingState {
             Some("unnamed") => Self::Unnamed,
             other => other
                 .and_then(Founding::parse)
-                .map_or(Self::Untold, Self::Named),
+                .map_or(Self::Unreported, Self::Named),
         }
     }
 
@@ -154,7 +154,7 @@ impl FoundingState {
     #[must_use]
     pub fn to_field(self) -> Option<String> {
         match self {
-            Self::Untold => None,
+            Self::Unreported => None,
             Self::Empty => Some("empty".to_owned()),
             Self::Unnamed => Some("unnamed".to_owned()),
             Self::Named(founding) => Some(founding.to_string()),
@@ -176,7 +176,7 @@ impl FoundingState {
                 named.kind != FoundingKind::Late
             }
             // The lost voters may return with the release that they ran.
-            (Self::Named(named), Self::Untold) | (Self::Untold, Self::Named(named)) => {
+            (Self::Named(named), Self::Unreported) | (Self::Unreported, Self::Named(named)) => {
                 named.rebuild().is_some()
             }
             _ => false,
@@ -204,7 +204,7 @@ impl FoundingState {
                         .is_none_or(|earlier| earlier.offset < rebuild.offset)
             }
             Self::Unnamed => true,
-            Self::Untold | Self::Empty => false,
+            Self::Unreported | Self::Empty => false,
         }
     }
 }
@@ -213,7 +213,7 @@ impl FoundingState {
 impl fmt::Display for FoundingState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Untold => f.write_str("an earlier release"),
+            Self::Unreported => f.write_str("an earlier release"),
             Self::Empty => f.write_str("no metadata"),
             Self::Unnamed => f.write_str("a founding without an id"),
             Self::Named(founding) if founding.rebuild().is_some() => {
@@ -255,7 +255,7 @@ impl Image {
 
 #[cfg(test)]
 mod tests {
-    use super::FoundingState::{Empty, Named, Unnamed, Untold};
+    use super::FoundingState::{Empty, Named, Unnamed, Unreported};
     use super::*;
 
     fn founding(id: u8, kind: FoundingKind) -> FoundingState {
@@ -282,14 +282,14 @@ mod tests {
             rebuilt(3, 0, 1 << 40),
         ];
 
-        for state in [Untold, Empty, Unnamed].into_iter().chain(named) {
+        for state in [Unreported, Empty, Unnamed].into_iter().chain(named) {
             assert_eq!(
                 FoundingState::from_field(state.to_field().as_deref()),
                 state
             );
         }
 
-        assert_eq!(FoundingState::from_field(Some("")), Untold);
+        assert_eq!(FoundingState::from_field(Some("")), Unreported);
     }
 
     #[test]
@@ -304,7 +304,7 @@ mod tests {
             [false, false, false]
         );
         assert_eq!(
-            states.map(|it| it.conflicts_with(Untold)),
+            states.map(|it| it.conflicts_with(Unreported)),
             [false, false, true]
         );
         assert_eq!(

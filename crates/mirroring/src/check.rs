@@ -325,7 +325,7 @@ impl Check {
                     .is_none_or(|topic| !deleted.contains(&topic))
             });
 
-            let subject = "These topics were deleted here after their stop, and are copied anew";
+            let subject = "These topics were deleted here after their stop, and are copied again";
             report.add_list(
                 Note,
                 subject,

@@ -118,8 +118,8 @@ impl Coordinator {
                     interval
                 }
                 // An error in a finding often lasts, and a round that finds it has read all settings and ACLs.
-                Ok(_) => backoff.next_pause(),
-                Err(_) => backoff.next_pause().min(RETRY_INTERVAL),
+                Ok(_) => backoff.next_delay(),
+                Err(_) => backoff.next_delay().min(RETRY_INTERVAL),
             };
 
             let _ = timeout(delay, self.new_partitions.notified()).await;

@@ -137,7 +137,7 @@ impl<T> State<T> {
                 }
 
                 self.error = Some(error);
-                backoff.next_pause()
+                backoff.next_delay()
             }
         })
     }

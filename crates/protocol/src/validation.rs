@@ -82,7 +82,7 @@ pub struct ValidationError {
     /// A human-readable error message.
     pub message: String,
     /// Whether the response includes the message.
-    pub is_told: bool,
+    pub is_in_response: bool,
     /// Whether the batch was rejected as a whole. In that case the response does not include the log start offset.
     pub as_a_whole: bool,
     /// The index within the batch and the reason for each invalid record, if individual records are invalid.
@@ -98,7 +98,7 @@ impl ValidationError {
             code,
             cause,
             message,
-            is_told: false,
+            is_in_response: false,
             as_a_whole: false,
             record_errors: Vec::new(),
         }
@@ -125,7 +125,7 @@ impl From<BatchError> for ValidationError {
             // Formats 0 and 1 exist but are not accepted; other values are corrupt.
             BatchError::Magic(0 | 1) => Self::as_a_whole(ErrorCode::InvalidRecord, message),
             BatchError::Magic(magic) => Self {
-                is_told: true,
+                is_in_response: true,
                 ..Self::as_a_whole(
                     ErrorCode::CorruptMessage,
                     format!("Invalid magic found in record: {magic}"),
@@ -165,7 +165,7 @@ fn check_length(records: &[u8]) -> Result<(), ValidationError> {
                 "Record size {length} is less than the minimum record overhead ({RECORD_SIZE_MIN})"
             );
             Err(ValidationError {
-                is_told: true,
+                is_in_response: true,
                 ..ValidationError::as_a_whole(ErrorCode::CorruptMessage, message)
             })
         }
@@ -454,7 +454,7 @@ impl RecordErrors {
             code,
             cause,
             message,
-            is_told: true,
+            is_in_response: true,
             as_a_whole: false,
             record_errors: self.named,
         })
@@ -618,7 +618,7 @@ fn check_each(
 
         // Kafka sends no message, but nothing else tells the producer which limit it has met.
         let error = ValidationError {
-            is_told: true,
+            is_in_response: true,
             ..ValidationError::new(ErrorCode::InvalidRecord, message)
         };
         return Err(error.because(RefusalCause::RecordSize).into());
@@ -677,7 +677,7 @@ mod tests {
 
                 validate(builder.build(), &rules, NOW)
                     .err()
-                    .map(|error| (error.code, error.is_told))
+                    .map(|error| (error.code, error.is_in_response))
             };
 
             for codec in [
@@ -896,7 +896,7 @@ mod tests {
             (
                 error.code,
                 error.as_a_whole,
-                error.is_told.then_some(error.message),
+                error.is_in_response.then_some(error.message),
             )
         };
 

@@ -284,7 +284,7 @@ impl Service {
             match self.attempt(request, caller, &granted, &mut unsure).await {
                 Ok(answer) => return Ok(answer),
                 Err(Failure::Transient(_)) if Instant::now() < deadline => {
-                    sleep(jitter(backoff.next_pause(), &LiveRandomness)).await;
+                    sleep(jitter(backoff.next_delay(), &LiveRandomness)).await;
                 }
                 Err(Failure::Transient(mut error)) if unsure.is_some() => {
                     error.message += " The change may have been made.";

@@ -26,29 +26,29 @@ impl Backoff {
 
     /// The delay that follows this many earlier ones, for a caller that counts its failures itself.
     #[must_use]
-    pub fn pause_after(&self, earlier_delays: u32) -> Duration {
+    pub fn delay_after(&self, earlier_delays: u32) -> Duration {
         self.first
             .saturating_mul(2_u32.saturating_pow(earlier_delays))
             .min(self.max)
     }
 
     /// Counts a failure, and returns the delay before the next attempt.
-    pub fn next_pause(&mut self) -> Duration {
-        let delay = self.pause_after(self.failures);
+    pub fn next_delay(&mut self) -> Duration {
+        let delay = self.delay_after(self.failures);
         self.failures = self.failures.saturating_add(1);
         delay
     }
 
-    /// The delay that [`Self::next_pause`] has returned last, or the first one.
+    /// The delay that [`Self::next_delay`] has returned last, or the first one.
     #[must_use]
-    pub fn current_pause(&self) -> Duration {
-        self.pause_after(self.failures.saturating_sub(1))
+    pub fn current_delay(&self) -> Duration {
+        self.delay_after(self.failures.saturating_sub(1))
     }
 
     /// Whether the failures have lasted so long that a delay has reached the maximum.
     #[must_use]
     pub fn has_reached_max(&self) -> bool {
-        self.failures > 0 && self.current_pause() == self.max
+        self.failures > 0 && self.current_delay() == self.max
     }
 
     /// Begins with the first delay again, after a success.
@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn delays_double_up_to_the_maximum_and_begin_again_after_a_success() {
         let mut backoff = Backoff::new(SECOND, 5 * SECOND);
-        let delays = [(); 5].map(|()| (backoff.next_pause().as_secs(), backoff.has_reached_max()));
+        let delays = [(); 5].map(|()| (backoff.next_delay().as_secs(), backoff.has_reached_max()));
         assert_eq!(
             delays,
             [(1, false), (2, false), (4, false), (5, true), (5, true)]
@@ -83,7 +83,7 @@ mod tests {
 
         backoff.reset();
         assert_eq!(
-            (backoff.has_reached_max(), backoff.next_pause()),
+            (backoff.has_reached_max(), backoff.next_delay()),
             (false, SECOND)
         );
     }
@@ -91,11 +91,11 @@ mod tests {
     #[test]
     fn no_number_of_failures_overflows() {
         assert_eq!(
-            Backoff::new(SECOND, 5 * SECOND).pause_after(u32::MAX),
+            Backoff::new(SECOND, 5 * SECOND).delay_after(u32::MAX),
             5 * SECOND
         );
         assert_eq!(
-            Backoff::new(Duration::MAX, Duration::MAX).pause_after(1),
+            Backoff::new(Duration::MAX, Duration::MAX).delay_after(1),
             Duration::MAX
         );
     }

@@ -192,7 +192,7 @@ impl<C: Collector> Exporter<C> {
                 );
             }
 
-            let pause = backoff.next_pause();
+            let pause = backoff.next_delay();
             sleep(retry_after.clamp(pause, RETRY_AFTER_MAX) + jitter(pause / 2, &*self.randomness))
                 .await;
 

@@ -100,7 +100,7 @@ impl BucketWatch {
             let delay = if result.is_ok() {
                 interval
             } else {
-                backoff.next_pause().min(interval)
+                backoff.next_delay().min(interval)
             };
 
             if result.is_ok() || services.store.get().is_none() {

@@ -370,7 +370,7 @@ impl RemoteReader {
     async fn await_data(self, offset: Offset, local_base: Offset) {
         let mut backoff = Backoff::new(SEARCH_DELAY_MIN, RETRY_DELAY);
         let found = loop {
-            sleep(backoff.next_pause()).await;
+            sleep(backoff.next_delay()).await;
             match self.search_data(offset, local_base) {
                 Err(RemoteError::Downloading) => {}
                 found => break found,

@@ -117,7 +117,7 @@ impl ReplicaTask {
         let mut delay = match failures {
             0 => config.task_interval,
             _ => Backoff::new(config.retry_backoff, config.retry_backoff_max)
-                .pause_after(failures - 1),
+                .delay_after(failures - 1),
         };
         let delay_max = config
             .copy_max_age

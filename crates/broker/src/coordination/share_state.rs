@@ -198,7 +198,7 @@ impl Shared {
                 Err(error) if self.is_transient(&error, key) => error,
                 result => return result,
             };
-            let delay = backoff.next_pause();
+            let delay = backoff.next_delay();
             if started.elapsed() + delay > RETRY_TIME_MAX {
                 tracing::warn!(share_partition = %key, code = ?error.code, %error, "gave up on a share coordinator");
                 return Err(error);

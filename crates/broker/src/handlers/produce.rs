@@ -490,7 +490,10 @@ fn invalid(
 
     let refused = PartitionOutcome {
         record_errors: error.record_errors,
-        ..PartitionOutcome::failed(error.code.code(), error.is_told.then_some(error.message))
+        ..PartitionOutcome::failed(
+            error.code.code(),
+            error.is_in_response.then_some(error.message),
+        )
     };
 
     if error.as_a_whole {

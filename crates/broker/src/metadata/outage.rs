@@ -463,7 +463,7 @@ mod tests {
         let voters = [
             FoundingState::Empty,
             FoundingState::Empty,
-            FoundingState::Untold,
+            FoundingState::Unreported,
         ]
         .map(Some);
 

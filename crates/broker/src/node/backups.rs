@@ -215,7 +215,7 @@ impl Backups {
         let mut backoff = Backoff::new(self.interval, SWEEP_DELAY_MAX);
         let mut failures = 0;
         loop {
-            let has_changed = timeout(backoff.next_pause(), deletable.changed())
+            let has_changed = timeout(backoff.next_delay(), deletable.changed())
                 .await
                 .is_ok();
             let topics = deletable.borrow_and_update().clone();

@@ -89,7 +89,7 @@ pub(crate) async fn register(
             Err(error) => error.to_string(),
         };
 
-        let delay = backoff.next_pause();
+        let delay = backoff.next_delay();
         if Instant::now() + delay >= deadline {
             return Err(RegistrationError::TimedOut { broker, last });
         }

@@ -482,7 +482,7 @@ impl ControllerConnections {
                 .await
                 .map(drop);
             let silent_voters = location.borrow().silent_voters;
-            sleep(UNTIL_NEXT_VOTER.pause_after(silent_voters)).await;
+            sleep(UNTIL_NEXT_VOTER.delay_after(silent_voters)).await;
 
             if !location.borrow().has_confirmed(&route.address) {
                 return;
@@ -555,7 +555,7 @@ impl ControllerConnections {
 
         // Waits before the next attempt, or returns the error if no time is left for one.
         let mut wait_or = async |error: QuorumError| {
-            let delay = backoff.next_pause();
+            let delay = backoff.next_delay();
             if Instant::now() + delay >= deadline {
                 return Err(error);
             }

@@ -257,7 +257,7 @@ impl LostBrokers {
                 return true;
             }
 
-            sleep(backoff.next_pause()).await;
+            sleep(backoff.next_delay()).await;
         }
     }
 

@@ -136,7 +136,7 @@ impl ReachableBrokers {
                 return;
             }
 
-            sleep(backoff.next_pause()).await;
+            sleep(backoff.next_delay()).await;
         }
     }
 

@@ -126,7 +126,7 @@ impl SuspectedBrokers {
                 return;
             }
 
-            sleep(backoff.next_pause()).await;
+            sleep(backoff.next_delay()).await;
         }
     }
 

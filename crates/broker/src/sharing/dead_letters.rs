@@ -222,7 +222,7 @@ impl DeadLetterQueue {
 
             if let Err(WriteError::Transient(reason)) = &result {
                 let has_warned = backoff.has_reached_max();
-                let delay = backoff.next_pause();
+                let delay = backoff.next_delay();
 
                 if backoff.has_reached_max() && !has_warned {
                     let group = &letters.group_id;

@@ -127,7 +127,7 @@ impl Producer {
             if !is_repeated {
                 self.backoff.reset();
             }
-            self.retry_due = Some(now + self.backoff.next_pause());
+            self.retry_due = Some(now + self.backoff.next_delay());
         }
 
         if self.lookup_due().is_some_and(|due| due <= now) {

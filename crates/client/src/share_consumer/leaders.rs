@@ -75,7 +75,7 @@ impl Leaders {
         if self.lookup.is_empty() {
             let is_complete = !self.leaders.is_empty()
                 && assignment.iter().all(|it| self.leaders.contains_key(it));
-            let backoff = self.backoff.current_pause();
+            let backoff = self.backoff.current_delay();
             let delay = if is_complete {
                 self.settings.metadata_max_age.max(backoff)
             } else {
@@ -102,7 +102,7 @@ impl Leaders {
             self.backoff.reset();
         }
 
-        self.backoff.next_pause();
+        self.backoff.next_delay();
 
         match joined(metadata).and_then(|metadata| self.update(metadata)) {
             Err(error) if !error.is_temporary() => return Err(error),

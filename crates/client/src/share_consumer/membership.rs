@@ -170,7 +170,7 @@ impl Member {
             _ => return Err(error),
         }
 
-        Ok(self.backoff.next_pause())
+        Ok(self.backoff.next_delay())
     }
 
     fn accept(&mut self, response: ShareGroupHeartbeatResponse) -> Duration {
@@ -192,7 +192,7 @@ impl Member {
             return interval;
         }
 
-        self.while_unassigned.next_pause().min(interval)
+        self.while_unassigned.next_delay().min(interval)
     }
 
     fn assign(&mut self, assignment: Partitions) {

@@ -240,7 +240,7 @@ pub(super) fn condition_badge(condition: BrokerCondition) -> Markup {
 }
 
 /// Whether the notice in the frame of the page has said this already.
-pub(super) fn is_told(error: &ClientError) -> bool {
+pub(super) fn is_in_notice(error: &ClientError) -> bool {
     matches!(error, ClientError::Skipped { .. })
 }
 
@@ -250,17 +250,17 @@ pub(super) fn broker_link(request: &Request, id: i32) -> Markup {
 
 /// Says which brokers have not answered, so that a part is not mistaken for the whole.
 pub(super) fn unanswered(brokers: &[(i32, ClientError)]) -> Markup {
-    let untold: Vec<_> = brokers
+    let unreported: Vec<_> = brokers
         .iter()
-        .filter(|(_, error)| !is_told(error))
+        .filter(|(_, error)| !is_in_notice(error))
         .collect();
-    let Some((first, error)) = untold.first() else {
+    let Some((first, error)) = unreported.first() else {
         return html! {};
     };
 
     let headline = html! {
-        @if untold.len() == 1 { "Broker " (first) " has not answered, so its part is missing" }
-        @else { "Brokers " (ui::list(untold.iter().map(|(id, _)| id))) " have not answered, so their parts are missing" }
+        @if unreported.len() == 1 { "Broker " (first) " has not answered, so its part is missing" }
+        @else { "Brokers " (ui::list(unreported.iter().map(|(id, _)| id))) " have not answered, so their parts are missing" }
     };
     ui::notice(Tone::Warning, headline, error.message())
 }

@@ -13,7 +13,7 @@ use dohle_client::{Admin, ClientError};
 use dohle_protocol::ErrorCode;
 use maud::{Markup, Render, html};
 
-use super::brokers::is_told;
+use super::brokers::is_in_notice;
 use super::changes;
 use crate::http::{PageError, Request, Route, Url};
 use crate::ui::{self, Page, Section, Tone};
@@ -170,14 +170,14 @@ impl Render for ReplicationFactor {
 fn gap(subject: &str, result: Result<&UnansweredBrokers, &ClientError>) -> Option<String> {
     match result {
         Ok(unanswered) => {
-            let (broker, error) = unanswered.iter().find(|(_, error)| !is_told(error))?;
+            let (broker, error) = unanswered.iter().find(|(_, error)| !is_in_notice(error))?;
             Some(format!(
                 "{subject} lack the answer of broker {broker}: {}",
                 error.message()
             ))
         }
         // A missing permission is no fault, and the page has no place for such values.
-        Err(error) if is_told(error) || error.is_authorization_failure() => None,
+        Err(error) if is_in_notice(error) || error.is_authorization_failure() => None,
         Err(error) => Some(format!("{subject} are not known: {}", error.message())),
     }
 }

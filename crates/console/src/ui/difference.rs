@@ -205,8 +205,8 @@ impl<'a> Alignment<'a> {
 
             if old_numbers[row] == new_numbers[column] {
                 self.lines.push((Change::Kept, old[row]));
-                row = row + 1;
-                column = column + 1;
+                row += 1;
+                column += 1;
             } else if common[cell + width] >= common[cell + 1] {
                 self.lines.push((Change::Removed, old[row]));
                 row += 1;

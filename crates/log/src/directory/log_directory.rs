@@ -622,7 +622,7 @@ impl LogDirectory {
     ///
     /// # Errors
     /// Returns the disk's error.
-    pub fn set_aside(
+    pub fn rename_with_suffix(
         &self,
         partition: &TopicPartition,
         unique: &str,

@@ -95,7 +95,7 @@ pub struct SetAsideOutcome {
     /// The folder, which exists only if something was set aside.
     pub path: PathBuf,
     /// The size of the records in the folder.
-    pub kept_bytes: u64,
+    pub set_aside_bytes: u64,
     /// The size of the records for which the disk had no room.
     pub discarded_bytes: u64,
 }
@@ -113,7 +113,7 @@ impl LogDirectory {
         let path = self.suffixed_path(of, &cause.unique_name(now_ms, random), STRAY);
         let outcome = SetAsideOutcome {
             path,
-            kept_bytes: 0,
+            set_aside_bytes: 0,
             discarded_bytes: 0,
         };
 
@@ -162,7 +162,7 @@ impl LogDirectory {
 impl SetAsideWriter {
     /// What has been set aside so far.
     #[must_use]
-    pub fn kept(&self) -> &SetAsideOutcome {
+    pub fn outcome(&self) -> &SetAsideOutcome {
         &self.outcome
     }
 
@@ -172,7 +172,7 @@ impl SetAsideWriter {
     }
 
     /// Takes the whole `folder` of a log whose new copy is about to replace it, and returns its new path. Nothing
-    /// deletes it before [`Self::keep_taken_folder`], so a crash in between loses neither of the two. Blocks.
+    /// deletes it before [`Self::set_taken_folder_aside`], so a crash in between loses neither of the two. Blocks.
     ///
     /// # Errors
     /// Returns the disk's error.
@@ -185,12 +185,12 @@ impl SetAsideWriter {
     ///
     /// # Errors
     /// Returns the disk's error. The folder may then stay a stray partition.
-    pub fn keep_taken_folder(&mut self) -> io::Result<()> {
+    pub fn set_taken_folder_aside(&mut self) -> io::Result<()> {
         let folder = &self.outcome.path;
         self.disk
             .remove_file(&folder.join(partition_metadata::FILE_NAME))?;
         self.disk.sync_directory(folder)?;
-        self.outcome.kept_bytes = SegmentFiles::of(&*self.disk, folder)?.size_bytes;
+        self.outcome.set_aside_bytes = SegmentFiles::of(&*self.disk, folder)?.size_bytes;
         Ok(())
     }
 
@@ -269,7 +269,7 @@ impl SetAsideWriter {
             }
         }
 
-        if self.outcome.kept_bytes == 0 {
+        if self.outcome.set_aside_bytes == 0 {
             disk.remove_directory_all(&path)
         } else {
             disk.sync_directory(&path)
@@ -277,7 +277,7 @@ impl SetAsideWriter {
     }
 
     fn count(&mut self, size_bytes: u64) {
-        self.outcome.kept_bytes += size_bytes;
+        self.outcome.set_aside_bytes += size_bytes;
         self.outcome.discarded_bytes -= size_bytes;
     }
 }

@@ -53,7 +53,7 @@ pub(crate) async fn complete(local: Arc<LocalMirror>) {
         }
 
         local.status.lock().report(Activity::Stopping, findings);
-        sleep(backoff.next_pause()).await;
+        sleep(backoff.next_delay()).await;
     }
 }
 

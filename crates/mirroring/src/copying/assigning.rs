@@ -115,7 +115,7 @@ async fn follow_leaders(shared: &Shared, leaders: &Mutex<SourceLeaders>) {
         // Also without an error, because a leader that is cut off from its cluster does not know of its successor.
         let _ = timeout(interval, shared.needs_leaders.notified()).await;
 
-        if idle_since.elapsed() > backoff.current_pause() {
+        if idle_since.elapsed() > backoff.current_delay() {
             backoff.reset();
         }
 
@@ -158,7 +158,7 @@ async fn follow_leaders(shared: &Shared, leaders: &Mutex<SourceLeaders>) {
         }
 
         shared.needs_assigning.notify_one();
-        sleep(backoff.next_pause()).await;
+        sleep(backoff.next_delay()).await;
     }
 }
 

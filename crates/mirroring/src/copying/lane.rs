@@ -194,7 +194,7 @@ impl Lane {
             }
 
             self.shared.needs_leaders.notify_one();
-            sleep(BACKOFF.pause_after(errors)).await;
+            sleep(BACKOFF.delay_after(errors)).await;
         }
     }
 
@@ -296,7 +296,7 @@ impl Lane {
             Ok(offset) => offset,
             Err(error) => {
                 self.waiting
-                    .insert(key, now + BACKOFF.pause_after(partition.errors));
+                    .insert(key, now + BACKOFF.delay_after(partition.errors));
                 partition.on_error(&self.shared, error);
                 None
             }
@@ -407,7 +407,7 @@ impl Lane {
         let response = connection
             .request_at_most(self.fetch_version_max(), &request)
             .await?;
-        self.fetches = self.fetches + 1;
+        self.fetches += 1;
         self.has_departures = false;
 
         // Unless the fetch was refused, a partition that the response leaves out has not changed.

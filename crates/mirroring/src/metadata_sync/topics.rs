@@ -76,7 +76,7 @@ impl Round<'_> {
             let mirrors = self.target.image.mirrors();
             if mirrors.has_moved(self.target.name, name) {
                 let message = format!(
-                    "The topic {name} is not copied anew, because it was stopped before its deletion here."
+                    "The topic {name} is not copied again, because it was stopped before its deletion here."
                 );
                 self.findings.add_for_topic(Note, name, message);
             } else if returning.contains(name) {

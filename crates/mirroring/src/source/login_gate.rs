@@ -46,9 +46,9 @@ impl LoginGate {
                 at,
                 backoff,
                 reason,
-            } if at.elapsed() < backoff.current_pause() => Err(LoginError::Unavailable(format!(
+            } if at.elapsed() < backoff.current_delay() => Err(LoginError::Unavailable(format!(
                 "{reason} (logins pause for {} s, or until the secrets change)",
-                backoff.current_pause().as_secs()
+                backoff.current_delay().as_secs()
             ))),
             _ => Ok(()),
         }
@@ -66,9 +66,9 @@ impl LoginGate {
         };
 
         // Logins that ran side by side count once.
-        let is_pausing = matches!(*verdict, Verdict::Refused { at, .. } if at.elapsed() < backoff.current_pause());
+        let is_pausing = matches!(*verdict, Verdict::Refused { at, .. } if at.elapsed() < backoff.current_delay());
         if !is_pausing {
-            backoff.next_pause();
+            backoff.next_delay();
         }
 
         *verdict = Verdict::Refused {

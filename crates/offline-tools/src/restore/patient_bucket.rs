@@ -24,7 +24,7 @@ async fn retry<T, F: Future<Output = Result<T, BucketError>>>(
             Err(error) if error.is_transient() => {}
             other => return other,
         }
-        tokio::time::sleep(backoff.next_pause()).await;
+        tokio::time::sleep(backoff.next_delay()).await;
     }
 
     operation().await

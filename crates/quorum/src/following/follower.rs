@@ -322,11 +322,11 @@ impl FollowerTask {
                     if self.is_unreported(&error) {
                         tracing::warn!(%error, "cannot get the metadata from the controller; trying again");
                     }
-                    delay = self.after_refusal.next_pause();
+                    delay = self.after_refusal.next_delay();
                 }
             }
 
-            self.failures = self.failures + 1;
+            self.failures += 1;
             self.followed = None;
 
             let now = Instant::now();

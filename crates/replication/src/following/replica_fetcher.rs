@@ -646,7 +646,7 @@ impl FetcherTask {
             NextStep::Later(reason) => {
                 let failures = self.failures.entry(key).or_default();
                 let backoff =
-                    Backoff::new(FIRST_BACKOFF, self.settings.backoff).pause_after(*failures);
+                    Backoff::new(FIRST_BACKOFF, self.settings.backoff).delay_after(*failures);
                 *failures += 1;
 
                 let topic_partition = partition.topic_partition();

@@ -374,7 +374,7 @@ impl ReplicaManager {
                             && (*phase != Phase::Starting
                                 || change.shortages < STARTING_ATTEMPTS_MAX) =>
                     {
-                        delay = delay.max(SHORTAGE_BACKOFF.pause_after(change.shortages));
+                        delay = delay.max(SHORTAGE_BACKOFF.delay_after(change.shortages));
                         change.shortages += 1;
                         postponed.push((topic_partition, None));
                     }

@@ -70,9 +70,9 @@ impl<'a> Remover<'a> {
     /// Returns what was set aside, also by a removal that has failed halfway.
     pub(super) fn finish(self) -> Option<(SetAsideCause, SetAsideOutcome)> {
         let set_aside = self.set_aside?;
-        let outcome = set_aside.writer.kept().clone();
+        let outcome = set_aside.writer.outcome().clone();
         let records = self.partition.directory().set_aside_records();
-        records.add(set_aside.cause, outcome.kept_bytes);
+        records.add(set_aside.cause, outcome.set_aside_bytes);
 
         Some((set_aside.cause, outcome))
     }
@@ -152,7 +152,7 @@ impl<'a> Remover<'a> {
             Removal::BehindBucket { state } => self.restart_after(log, state)?,
             Removal::BehindBackup { start } => {
                 self.check_room_for_restart(0)?;
-                log.keep_segments(reader.log_start_offset(), self.required_writer()?)
+                log.set_segments_aside(reader.log_start_offset(), self.required_writer()?)
                     .map_err(partial_change)?;
                 self.restart(log, start)?;
             }
@@ -234,7 +234,8 @@ impl<'a> Remover<'a> {
 
     fn give_up_segments(&mut self, log: &mut PartitionLog, start: Offset) -> io::Result<()> {
         let set_aside_from = self.first_offset_to_set_aside(log)?;
-        let removed = log.raise_start_and_keep(start, set_aside_from, self.required_writer()?)?;
+        let removed =
+            log.raise_start_and_set_aside(start, set_aside_from, self.required_writer()?)?;
         self.delete_later(removed);
         Ok(())
     }
@@ -242,7 +243,7 @@ impl<'a> Remover<'a> {
     /// Takes the files of the segments out of the log, which has to be restarted next.
     fn give_up_all_segments(&mut self, log: &mut PartitionLog) -> io::Result<()> {
         let set_aside_from = self.first_offset_to_set_aside(log)?;
-        log.keep_segments(set_aside_from, self.required_writer()?)
+        log.set_segments_aside(set_aside_from, self.required_writer()?)
     }
 
     fn truncate(&mut self, log: &mut PartitionLog, end: Offset) -> io::Result<()> {
@@ -251,7 +252,7 @@ impl<'a> Remover<'a> {
             writer.allow_copy(room_for_copy(partition).map_err(partial_change)?);
         }
 
-        log.truncate_and_keep(end, self.writer())
+        log.truncate_and_set_aside(end, self.writer())
             .map_err(partial_change)?;
         partition
             .flushes
@@ -277,7 +278,7 @@ impl<'a> Remover<'a> {
         };
 
         if let Some(writer) = self.writer() {
-            log.keep_segments(set_aside_from, writer)
+            log.set_segments_aside(set_aside_from, writer)
                 .map_err(partial_change)?;
         }
 
@@ -300,7 +301,7 @@ impl<'a> Remover<'a> {
         log_directory.sync_names().map_err(partial_change)?;
         partition.flushes.on_truncated(Offset(0));
 
-        if let Err(error) = writer.keep_taken_folder() {
+        if let Err(error) = writer.set_taken_folder_aside() {
             let topic_partition = partition.topic_partition();
             let path = old_folder.display();
             tracing::warn!(%topic_partition, %path, %error, "a replaced log may stay until you delete it");

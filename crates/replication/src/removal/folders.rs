@@ -153,7 +153,7 @@ impl ReplicaManager {
 
         match removal {
             FolderRemoval::DeletedTopic(_) | FolderRemoval::Reassignment(_) => {
-                match log_directory.set_aside(topic_partition, &fresh_name(), "delete") {
+                match log_directory.rename_with_suffix(topic_partition, &fresh_name(), "delete") {
                     Err(error) if is_no_space(&error) => {
                         self.delete_now(&log_directory.partition_path(topic_partition))
                     }
@@ -163,7 +163,7 @@ impl ReplicaManager {
             FolderRemoval::FinishedMove { unique, .. } => {
                 let unique = unique.map_or_else(fresh_name, str::to_owned);
                 log_directory
-                    .set_aside(topic_partition, &unique, "delete")
+                    .rename_with_suffix(topic_partition, &unique, "delete")
                     .map(RemovedFolder::Renamed)
             }
             FolderRemoval::AbandonedMove { unique } => {
@@ -180,7 +180,7 @@ impl ReplicaManager {
                 }
             }
             FolderRemoval::Stray => log_directory
-                .set_aside(topic_partition, &fresh_name(), "stray")
+                .rename_with_suffix(topic_partition, &fresh_name(), "stray")
                 .map(RemovedFolder::Renamed),
         }
     }

@@ -77,7 +77,7 @@ impl<'a> Report<'a> {
         let Some((cause, outcome)) = set_aside else {
             return;
         };
-        if outcome.kept_bytes > 0 {
+        if outcome.set_aside_bytes > 0 {
             self.log_set_aside(cause, &outcome);
         }
 
@@ -156,7 +156,7 @@ impl<'a> Report<'a> {
     fn log_set_aside(&self, cause: SetAsideCause, outcome: &SetAsideOutcome) {
         let topic_partition = self.partition.topic_partition();
         let reason = self.reason;
-        let size_bytes = outcome.kept_bytes;
+        let size_bytes = outcome.set_aside_bytes;
         let path = outcome.path.display();
 
         match cause {

@@ -85,7 +85,7 @@ pub(crate) async fn run(manager: Weak<ReplicaManager>, limit: Arc<RateLimit>) {
         let delay = if is_healthy {
             Duration::MAX
         } else {
-            BACKOFF.pause_after(rounds)
+            BACKOFF.delay_after(rounds)
         };
         let has_new_damage = timeout(delay, repairs.has_new_damage.notified())
             .await

@@ -55,7 +55,7 @@ impl Topic {
                 Ok(()) => IDLE_WAIT,
                 Err(error) => {
                     self.report(&error, backoff.has_reached_max());
-                    backoff.next_pause()
+                    backoff.next_delay()
                 }
             };
 

@@ -722,8 +722,8 @@ fn every_record_is_delivered_to_one_member_at_a_time_until_it_ends() {
             history.step();
         }
 
-        confirmed = confirmed + history.confirmed.len();
-        dead_letters = dead_letters + history.dead_letters.len();
+        confirmed += history.confirmed.len();
+        dead_letters += history.dead_letters.len();
         changes += history.noticed_changes;
         history.finish();
     }

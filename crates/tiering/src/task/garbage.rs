@@ -225,7 +225,7 @@ impl ReplicaTask {
                     .warn(&error, "cannot delete a segment from the bucket; retrying");
             }
 
-            let retry_at = Instant::now() + DELETION_BACKOFF.pause_after(count);
+            let retry_at = Instant::now() + DELETION_BACKOFF.delay_after(count);
             garbage.failed.insert(
                 id,
                 FailedDeletion {

@@ -219,7 +219,7 @@ impl ReplicaTask {
             );
 
             let earlier_looks = known.map_or(0, |(_, looks, _)| looks.saturating_add(1));
-            let look_at = Instant::now() + MISSING_BACKOFF.pause_after(earlier_looks);
+            let look_at = Instant::now() + MISSING_BACKOFF.delay_after(earlier_looks);
             MissingCopy {
                 segment: first.id,
                 earlier_looks,

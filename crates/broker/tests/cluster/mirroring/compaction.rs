@@ -173,7 +173,7 @@ fn partition_that_has_missed_a_tombstone_or_an_abort_is_copied_anew() {
 #[test]
 fn replica_that_returns_during_a_new_copy_drops_the_deleted_key() {
     for replicas in [[1, 2], [2, 1]] {
-        // A follower that truncates records which it has compacted copies the partition anew in any case.
+        // A follower that truncates records which it has compacted copies the partition again in any case.
         simulate(
             4,
             [

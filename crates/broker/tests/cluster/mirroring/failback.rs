@@ -222,10 +222,10 @@ fn check_says_that_a_topic_which_was_deleted_during_the_failover_is_copied_anew(
         let findings = west.check_mirror(east, &[], true).await.findings;
         let notes: Vec<_> = findings
             .iter()
-            .filter(|it| it.message.contains("copied anew"))
+            .filter(|it| it.message.contains("copied again"))
             .collect();
         assert!(
-            notes.len() == 1 && notes[0].message.contains("are copied anew: deleted"),
+            notes.len() == 1 && notes[0].message.contains("are copied again: deleted"),
             "{findings:?}"
         );
     });

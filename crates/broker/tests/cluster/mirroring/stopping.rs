@@ -246,7 +246,7 @@ fn stopped_topic_stays_deleted_and_can_be_created_again() {
             mirror
                 .findings
                 .iter()
-                .any(|it| it.message.contains("not copied anew"))
+                .any(|it| it.message.contains("not copied again"))
         })
         .await;
 

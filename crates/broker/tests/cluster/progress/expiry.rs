@@ -20,7 +20,7 @@ const LAST_RETENTION: Duration = Duration::from_secs(1);
 /// That of all topics. With fewer replicas in the ISR, the last records may be uncommitted.
 const MIN_ISR: usize = 2;
 
-/// All that the expiry of a partition depends on. The bound begins anew whenever this changes.
+/// All that the expiry of a partition depends on. The bound begins again whenever this changes.
 #[derive(Debug, PartialEq, Eq)]
 struct Situation {
     leader: u8,

@@ -13,7 +13,7 @@ use super::{
     OFFSETS_TOPIC, lag_age, lag_records, reads_topics, state_badge, total_lag, type_label,
 };
 use crate::http::{PageError, PageResult, Request, Url};
-use crate::pages::brokers::{is_told, unanswered, without_coordinator, without_retries};
+use crate::pages::brokers::{is_in_notice, unanswered, without_coordinator, without_retries};
 use crate::ui::{self, Column, Listing, Page, Section, Table, Tone};
 
 /// With more groups than this, the page appears before the lag of all of them is known.
@@ -285,7 +285,7 @@ impl<'a> Selection<'a> {
         html! {
             (unanswered(&self.unanswered))
             (without_coordinator("groups", OFFSETS_TOPIC, self.leaderless_count))
-            @if let Some(error) = measured.error.as_ref().filter(|error| !is_told(error) && self.unanswered.is_empty()) {
+            @if let Some(error) = measured.error.as_ref().filter(|error| !is_in_notice(error) && self.unanswered.is_empty()) {
                 (ui::notice(Tone::Warning, "The lag of some groups is not known", error.message()))
             }
             @if omitted > 0 {

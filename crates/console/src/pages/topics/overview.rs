@@ -15,7 +15,7 @@ use super::{
     Health, ReplicationFactor, Tab, describe, frame, gap, gaps, is_covered, settings, topic_url,
 };
 use crate::http::{PageResult, Request};
-use crate::pages::brokers::{is_told, unanswered, without_coordinator, without_retries};
+use crate::pages::brokers::{is_in_notice, unanswered, without_coordinator, without_retries};
 use crate::pages::{changes, groups, mirrors, schemas, tiering};
 use crate::ui::{self, Column, Emphasis, Listing, Table, Tone};
 
@@ -265,7 +265,7 @@ impl<'a> TopicState<'a> {
         // A new leader without enough replicas cannot report its end.
         let is_explained = |error: &&ClientError| {
             error.is_missing_leader()
-                || is_told(error)
+                || is_in_notice(error)
                 || (under_min_isr > 0 && error.code() == Some(ErrorCode::OffsetNotAvailable))
         };
         let unread = match &self.ends {
