@@ -27,7 +27,7 @@ use crate::billing::{JOBS, wait_for_new_job};
 use crate::client::Client;
 use crate::finding::{RETRY, Role};
 use crate::queue;
-use crate::site::{Answer, Site, succeeded, until};
+use crate::site::{Answer, HAS_STALLS, Site, succeeded, until};
 use crate::stage::Stage;
 
 /// The housekeeping takes seconds instead of minutes. Clients and scenarios override these properties.
@@ -40,6 +40,8 @@ const SLACK: Duration = Duration::from_millis(300);
 const SLACK_ROUND_TRIPS: u32 = 8;
 /// The pause between two looks at the disks.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+/// After this time, a broker gives up an operation that the bucket does not answer.
+const BUCKET_DEADLINE: Duration = Duration::from_secs(30);
 const TOPIC_RESOURCE: i8 = 2;
 
 /// The records of this topic are a month old, so they have also expired by a clock that is slow.
@@ -100,6 +102,15 @@ pub(crate) async fn check(stage: &Stage<'_>) {
     progress.check_status().await;
 }
 
+/// For how long an operation of the bucket may still hang after the fault that has made it stall.
+fn stall_max() -> Duration {
+    if HAS_STALLS.get() {
+        BUCKET_DEADLINE
+    } else {
+        Duration::ZERO
+    }
+}
+
 fn name_of(topic: &MetadataResponseTopic) -> &str {
     topic.name.as_deref().unwrap()
 }
@@ -130,8 +141,8 @@ impl Progress<'_> {
             return Duration::ZERO;
         }
 
-        3 * self.time("remote.log.manager.task.interval.ms")
-            + self.time("remote.log.manager.task.retry.backoff.max.ms")
+        let rounds = 3 * self.time("remote.log.manager.task.interval.ms");
+        stall_max() + self.time("remote.log.manager.task.retry.backoff.max.ms") + rounds
     }
 
     async fn topics(self) -> Vec<MetadataResponseTopic> {

@@ -4,7 +4,7 @@ use dohle_client::Admin;
 use dohle_client::admin::{Finding, FindingCode};
 use tokio::time::{Instant, sleep};
 
-use super::{LOOK_INTERVAL, Progress};
+use super::{LOOK_INTERVAL, Progress, stall_max};
 use crate::acts::Operation;
 use crate::observer::{FALSE_ALARM_MAX, admin_at};
 use crate::queue_resets::is_provoked;
@@ -14,10 +14,11 @@ impl Progress<'_> {
     /// Waits until all findings have a cause that is still there, notes included.
     pub(super) async fn check_status(self) {
         let admin = admin_at(&self.site.world(), &self.site.machines());
+        let limit = stall_max() + FALSE_ALARM_MAX;
         let started = Instant::now();
         while let Err(problem) = self.examine(&admin).await {
             assert!(
-                started.elapsed() < FALSE_ALARM_MAX,
+                started.elapsed() < limit,
                 "the status of cluster {} keeps {problem}",
                 self.site.index
             );
