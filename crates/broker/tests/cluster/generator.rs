@@ -130,8 +130,9 @@ const BALANCING: [(&str, &[&str]); 7] = [
         &["200000", "50000000"],
     ),
 ];
+/// An act that stops all nodes has to wait for this time, and gives up after a minute.
 const SAFE_STOPS: [(&str, &[&str]); 1] =
-    [("safe.shutdown.timeout.ms", &["2000", "60000", "60000"])];
+    [("safe.shutdown.timeout.ms", &["2000", "30000", "30000"])];
 /// The time for all nodes to restart in turn.
 const RESTART_OF_ALL: Duration = Duration::from_secs(12);
 

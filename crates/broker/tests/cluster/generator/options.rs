@@ -152,6 +152,14 @@ impl Generator {
             set(scenario, TOPIC, ("remote.storage.enable", "true"));
             set(scenario, TOPIC, ("internal.segment.bytes", "3000"));
             set(scenario, TOPIC, self.one_of(&LOCAL_RETENTIONS));
+
+            // With three records in a segment, the uploads are hardly faster than the clients, and stay overdue.
+            if scenario
+                .topic(TOPIC)
+                .contains(&("segment.index.bytes", "24"))
+            {
+                set(scenario, TOPIC, ("segment.index.bytes", "200"));
+            }
         }
 
         // The crowd expects a cluster to heal sooner than a stalled operation ends.
