@@ -49,6 +49,8 @@ pub(super) fn routine_scenario(generator: &Generator, seed: u64) -> Scenario {
         settings.remove("flush.messages");
     }
 
+    scenario.topics.retain(|_, settings| !settings.is_empty());
+
     scenario.faults = generator.restarts();
     generator.add_moves(&mut scenario.faults);
     generator.add_changes(&mut scenario);
