@@ -17,19 +17,16 @@ const CLEANER_LIMIT: &str = "log.cleaner.io.max.bytes.per.second";
 /// Each record seals the segment before it, so the second one replaces the first once there is a third.
 const RECORDS: usize = 3;
 
-/// The offset of a record in a sealed segment whose key has a later record in a sealed segment.
-fn replaced_offset(log: &Folder) -> Option<i64> {
-    let active = *log.base_offsets.last()?;
-    let sealed = log
-        .live_segments()
-        .filter(|segment| segment.base_offset < active);
-    let batches = sealed.flat_map(|segment| &segment.batches);
+/// The offset of a record whose key has a later record before the offset `end`.
+fn replaced_offset(log: &Folder, end: i64) -> Option<i64> {
+    let batches = log.live_segments().flat_map(|segment| &segment.batches);
     let with_keys = batches.filter(|batch| !BatchHeader::decode(batch).unwrap().is_control());
+    let mut due = with_keys
+        .flat_map(|batch| records(batch).unwrap())
+        .take_while(|record| record.offset < end);
 
     let mut offsets = BTreeMap::new();
-    with_keys
-        .flat_map(|batch| records(batch).unwrap())
-        .find_map(|record| offsets.insert(record.key, record.offset))
+    due.find_map(|record| offsets.insert(record.key, record.offset))
 }
 
 impl Progress<'_> {
@@ -88,8 +85,22 @@ impl Progress<'_> {
         let limit = fetch + self.upload_max() + self.time("log.cleaner.backoff.ms") + self.slack();
         let started = Instant::now();
 
-        for node in self.site.nodes() {
-            let find = || log_in(&self.folders(node, topic, index)).and_then(replaced_offset);
+        // Coordinators go on writing, and the segments that they seal later are not due yet.
+        let sealed_end = |node: u8| {
+            log_in(&self.folders(node, topic, index))?
+                .base_offsets
+                .last()
+                .copied()
+        };
+
+        let sealed_ends: Vec<_> = self
+            .site
+            .nodes()
+            .filter_map(|node| Some((node, sealed_end(node)?)))
+            .collect();
+
+        for (node, end) in sealed_ends {
+            let find = || replaced_offset(log_in(&self.folders(node, topic, index))?, end);
             self.site.count("compactions awaited", find().is_some());
 
             while let Some(offset) = find() {
