@@ -563,7 +563,7 @@ impl ReplicaManager {
         &self.unopened_directories
     }
 
-    /// The number of log directories that have failed since startup, as a channel that reports changes.
+    /// A channel that changes when a log directory fails, and when anything else that it reports changes.
     #[must_use]
     pub fn directory_failures(&self) -> watch::Receiver<usize> {
         self.failures.clone()

@@ -32,7 +32,7 @@ const SEGMENTS: [(i64, &[i64]); 4] = [
     (0, &[0, 2_000_000_000]),
     // A follower begins a segment at the first batch that the index cannot reach.
     (2_500_000_000, &[2_500_000_000, 3_000_000_000]),
-    // That of an earlier release did not if the previous segment was full.
+    // A follower of an earlier release did not if the previous segment was full.
     (3_000_000_001, &[9_000_000_000]),
     (LAST_SEGMENT, &[LAST_SEGMENT, LOG_END - 1]),
 ];
@@ -161,9 +161,11 @@ fn age_logs(disk: &SimulatedDisk, ledgers: &[Arc<Ledger>]) {
             continue;
         };
 
-        let ledger = ledgers
-            .get(index.parse::<usize>().unwrap())
-            .filter(|_| topic == LEDGER);
+        let ledger = if topic == LEDGER {
+            ledgers.get(index.parse::<usize>().unwrap())
+        } else {
+            None
+        };
         let batch = |offset: &i64| match ledger {
             Some(ledger) => {
                 let (key, value) = ledger.old_record(*offset);
@@ -203,7 +205,7 @@ fn age_logs(disk: &SimulatedDisk, ledgers: &[Arc<Ledger>]) {
 /// Moves the records of `__transaction_state`, which is the only topic with any, to the end of the old log, and raises
 /// their epochs.
 fn aged_transactional_ids(mut stored: Bytes) -> Vec<Bytes> {
-    /// It follows the version and the producer id.
+    /// The position of the epoch, which follows the version and the producer id.
     const EPOCH_AT: usize = 10;
 
     let sizes: Vec<usize> = batch_headers(&stored)

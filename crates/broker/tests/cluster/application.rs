@@ -17,7 +17,7 @@ use crate::transactional::{Producer, Versions};
 pub(crate) const INPUT: Partition = ("steps", 0);
 const OUTPUT: Partition = ("steps", 1);
 const ACCOUNTS: Partition = ("accounts", 0);
-/// Its group and its transactional id.
+/// The application's group and transactional id.
 pub(crate) const APPLICATION: &str = "application";
 /// How the values of a transaction end that is going to be aborted.
 const ABORTED: &str = "aborted";
@@ -49,7 +49,7 @@ pub(crate) struct Application<'a> {
     /// The last offset whose commit the cluster has confirmed.
     position: &'a Cell<i64>,
     is_over: &'a Cell<bool>,
-    /// That of the producer of the input.
+    /// The id of the producer of the input.
     pub(crate) producer_id: Cell<Option<i64>>,
     /// Whether clients end when the cluster refuses them. Otherwise a broker has only missed the last stop.
     pub(crate) is_leaving: Cell<bool>,

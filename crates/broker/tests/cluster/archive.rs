@@ -197,7 +197,10 @@ impl<'a> Writer<'a> {
 
     /// Ends the transaction, if there is one.
     pub(crate) async fn end(&mut self, commits: bool) {
-        let Some(producer) = self.transactional.as_mut().filter(|_| self.has_sent) else {
+        if !self.has_sent {
+            return;
+        }
+        let Some(producer) = self.transactional.as_mut() else {
             return;
         };
 

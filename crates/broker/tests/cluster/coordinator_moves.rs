@@ -160,7 +160,7 @@ fn marker_of_a_former_coordinator_does_not_end_the_next_transaction() {
         });
         cluster.run_for(Duration::from_millis(20));
 
-        // That of the next coordinator is delayed.
+        // The one of the next coordinator is delayed.
         cluster.cut(3, 4);
         coordinate(&mut cluster, [3, 2]);
         cluster.run_for(Duration::from_millis(100));

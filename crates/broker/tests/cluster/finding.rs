@@ -19,7 +19,7 @@ use crate::world::connect;
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a client waits for a random node to name the right one. The next attempt asks another one, probably.
 pub(crate) const FINDING_MAX: Duration = Duration::from_millis(500);
-/// The pause after a request that has failed.
+/// The delay after a request that has failed.
 pub(crate) const RETRY: Duration = Duration::from_millis(30);
 
 /// Whom a request is for.

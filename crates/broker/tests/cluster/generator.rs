@@ -109,7 +109,7 @@ const TOPIC_SETTINGS: &[(&str, &[&str])] = &[
     ("internal.segment.bytes", &["3000", "20000"]),
     ("segment.index.bytes", &["24", "200"]),
 ];
-/// Those of the compacted topic are always set, so that it is compacted during the run.
+/// The settings of the compacted topic, which are always set, so that it is compacted during the run.
 const COMPACTED: [(&str, &[&str]); 4] = [
     ("cleanup.policy", &["compact"]),
     ("delete.retention.ms", &["0", "300", "86400000"]),

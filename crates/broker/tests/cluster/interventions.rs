@@ -22,7 +22,7 @@ const SPREADING: Duration = Duration::from_millis(1500);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DiskFate {
     Intact,
-    /// It has only what was synced.
+    /// The disk has only what was synced.
     PowerLoss,
     Wiped,
 }

@@ -9,7 +9,7 @@ use crate::site::records::{Content, Entry, Log};
 
 /// The size of a marker, and of a batch with one value. No offset of a topic with [`Policy::Bytes`] takes more.
 pub(crate) const OFFSET_BYTES: i64 = 78;
-/// How many offsets such a topic may have behind the last one that is known: the open requests of all its producers.
+/// How many offsets such a topic may have after the last one that is known: the open requests of all its producers.
 const UNKNOWN_OFFSETS_MAX: i64 = 10;
 
 /// Why a committed record may be missing.
@@ -20,12 +20,12 @@ pub(crate) enum Reason {
     /// Only the bucket had it, and the operator has turned tiering off.
     EndOfTiering,
     Compaction,
-    /// It is missing only on a disk, and the bucket has it.
+    /// The record is missing only on a disk, and the bucket has it.
     Upload,
     UncleanElection,
-    /// It had not been uploaded when a new cluster was made from the bucket.
+    /// The record had not been uploaded when a new cluster was made from the bucket.
     Restore,
-    /// It had not been copied when the mirror was stopped by force.
+    /// The record had not been copied when the mirror was stopped by force.
     ForcedStop,
 }
 
@@ -213,7 +213,10 @@ impl Model {
     fn commit(&mut self, offset: i64, content: &Content) -> &mut Record {
         let partition = self.partition;
         let is_new = !self.committed.contains_key(&offset);
-        if let Some(value) = content.value().filter(|_| is_new && !self.sent.is_empty()) {
+        if is_new
+            && !self.sent.is_empty()
+            && let Some(value) = content.value()
+        {
             let sent = self.sent.get_mut(value);
             let sent = sent.unwrap_or_else(|| {
                 panic!("{partition:?} has the foreign or lost {value} at {offset}")

@@ -1,4 +1,5 @@
-//! Single stories of power cuts, and of a zombie that must not pass for one. `generator/power_cuts.rs` has random ones.
+//! Single stories of power cuts, and of a zombie that must not be mistaken for one. `generator/power_cuts.rs` has
+//! random ones.
 
 use std::time::Duration;
 

@@ -38,7 +38,7 @@ pub(crate) const PROPERTIES: &str = "log.initial.task.delay.ms=0\nlog.retention.
 const SLACK: Duration = Duration::from_millis(300);
 /// The round trips that it allows for a change of the metadata, a fetch, and a new secured connection.
 const SLACK_ROUND_TRIPS: u32 = 8;
-/// The pause between two looks at the disks.
+/// The interval between two looks at the disks.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 /// After this time, a broker gives up an operation that the bucket does not answer.
 const BUCKET_DEADLINE: Duration = Duration::from_secs(30);
@@ -295,12 +295,10 @@ impl Progress<'_> {
 
     /// Without two other brokers, the right clocks would be no majority.
     fn set_wrong_clock(self) {
-        let Some(clock) = self
-            .stage
-            .scenario
-            .wrong_clock
-            .filter(|_| self.site.layout.nodes >= 3)
-        else {
+        if self.site.layout.nodes < 3 {
+            return;
+        }
+        let Some(clock) = self.stage.scenario.wrong_clock else {
             return;
         };
 

@@ -42,7 +42,7 @@ pub(crate) fn is_provoked(finding: &Finding) -> bool {
 /// What has happened since the last change.
 #[derive(Debug, Default)]
 struct Round {
-    /// It never decreases, so a change that arrives late only makes more records come again.
+    /// The start offset, which never decreases, so a change that arrives late only makes more records come again.
     start_offset: i64,
     received: BTreeSet<i64>,
     /// The offsets that had come before the change, and have yet to come again.

@@ -34,7 +34,7 @@ const GROUP: &str = "readers";
 /// How many consumers there are at most.
 pub(crate) const MEMBERS: u64 = 3;
 const SESSION_TIMEOUT_MS: i32 = 3000;
-/// That of consumers that never leave: if one disappears for the coordinator, nobody takes over soon.
+/// The session timeout of consumers that never leave: if one disappears for the coordinator, no other takes over soon.
 const LONG_SESSION_TIMEOUT_MS: i32 = 30_000;
 const REBALANCE_TIMEOUT_MS: i32 = 3000;
 /// How long a consumer waits for the others to join.
@@ -52,7 +52,7 @@ const PAUSE_MAX_MS: u64 = 300;
 struct Commits {
     /// The last one that is certain.
     known: Option<(i32, i64)>,
-    /// Those that the coordinator may have carried out, or may carry out yet.
+    /// The commits that the coordinator may have carried out, or may carry out yet.
     pending: Vec<(i32, i64)>,
 }
 

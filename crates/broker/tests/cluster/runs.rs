@@ -243,8 +243,12 @@ impl Crowd {
         });
 
         let has = |clients| scenario.clients.contains(&clients);
-        let ledgers = (0..ledger::PARTITIONS).filter(|_| has(Clients::Ledger));
-        let ledgers: Vec<_> = ledgers
+        let ledger_count = if has(Clients::Ledger) {
+            ledger::PARTITIONS
+        } else {
+            0
+        };
+        let ledgers: Vec<_> = (0..ledger_count)
             .map(|partition| Ledger::new(randomness, nodes, &cluster.network, history, partition))
             .collect();
 
@@ -330,7 +334,9 @@ impl Crowd {
         }
 
         // A state that cannot be written is a fault.
-        if let Some(rewound) = rewound.as_ref().filter(|_| !scenario.is_routine) {
+        if !scenario.is_routine
+            && let Some(rewound) = &rewound
+        {
             cluster.spawn(Arc::clone(rewound).disturb_state());
         }
 
@@ -354,7 +360,9 @@ impl Crowd {
             ));
         }
 
-        if let Some(gap_max) = scenario.gap_max.filter(|_| has(Clients::Orders)) {
+        if has(Clients::Orders)
+            && let Some(gap_max) = scenario.gap_max
+        {
             let gap_max = gap_max + GAP_ROUND_TRIPS * scenario.round_trip;
             cluster.spawn(watch(
                 gap_max,
@@ -363,7 +371,9 @@ impl Crowd {
                 Arc::clone(&faults_are_over),
             ));
 
-            if let Some(queue) = queue.clone().filter(|_| scenario.is_routine) {
+            if scenario.is_routine
+                && let Some(queue) = queue.clone()
+            {
                 cluster.spawn(watch_queue(gap_max, queue, Arc::clone(&faults_are_over)));
             }
         }
@@ -440,7 +450,9 @@ impl Crowd {
             workload, ledgers, ..
         } = self;
         for (partition, content) in (0..).zip(contents) {
-            if let Some(rewound) = self.rewound.clone().filter(|_| partition == 0) {
+            if partition == 0
+                && let Some(rewound) = self.rewound.clone()
+            {
                 let content = content.clone();
                 cluster.run(async move { rewound.check(&content).await });
             }

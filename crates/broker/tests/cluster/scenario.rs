@@ -26,7 +26,7 @@ pub(crate) struct Planned {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct WrongClock {
     pub(crate) node: u8,
-    /// It is negative if the clock is behind.
+    /// The error of the clock, which is negative if the clock is behind.
     pub(crate) error_ms: i64,
 }
 
@@ -160,7 +160,7 @@ impl Scenario {
             .collect()
     }
 
-    /// Those of them that concern the bucket.
+    /// The settings of a topic that concern the bucket.
     pub(crate) fn tiering_of(&self, name: &str) -> Vec<(&str, &str)> {
         let mut settings = self.topic(name);
         settings.retain(|(name, _)| name.starts_with("remote.") || name.starts_with("local."));

@@ -77,7 +77,7 @@ pub(crate) type Answer<T> = Result<T, ErrorCode>;
 pub(crate) struct Layout {
     /// Each is a broker, and has a replica of every partition.
     pub(crate) nodes: u8,
-    /// So many of the first nodes are controllers, too.
+    /// The number of nodes, from the first one on, that are controllers, too.
     pub(crate) controllers: u8,
     pub(crate) properties: &'static str,
 }
@@ -94,7 +94,7 @@ pub(crate) struct Site<'a> {
     world: &'a RefCell<Cluster>,
     pub(crate) index: u8,
     pub(crate) layout: Layout,
-    /// Those of its bucket, if it has one.
+    /// The objects of the site's bucket, if it has one.
     pub(crate) objects: Option<Rc<Objects>>,
     history: RefCell<Arc<History>>,
     cases: RefCell<Cases>,
@@ -120,7 +120,8 @@ impl Wake for Alarm {
 
 /// Lets time pass until a story ends.
 pub(crate) fn play<T>(world: &RefCell<Cluster>, story: impl Future<Output = T>) -> T {
-    let (clients, mut story) = (world.borrow().runtime_of_clients(), story.boxed_local());
+    let clients = world.borrow().runtime_of_clients();
+    let mut story = story.boxed_local();
     let _entered = clients.enter();
 
     let alarm = Arc::new(Alarm(AtomicBool::new(true)));

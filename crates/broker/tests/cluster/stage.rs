@@ -351,16 +351,15 @@ impl<'a> Stage<'a> {
             .iter()
             .any(|(name, _)| name.starts_with("local."));
 
-        for partition in archive::PARTITIONS
-            .into_iter()
-            .filter(|_| home.index == self.owner.get())
-        {
-            if self.is_tiered.get() && has_local_retention {
-                archive::wait_for_local_retention(home, partition).await;
-            }
+        if home.index == self.owner.get() {
+            for partition in archive::PARTITIONS {
+                if self.is_tiered.get() && has_local_retention {
+                    archive::wait_for_local_retention(home, partition).await;
+                }
 
-            if !self.has_stale_limits.get() {
-                archive::wait_for_remote_retention(home, partition, self.is_tiered.get()).await;
+                if !self.has_stale_limits.get() {
+                    archive::wait_for_remote_retention(home, partition, self.is_tiered.get()).await;
+                }
             }
         }
 

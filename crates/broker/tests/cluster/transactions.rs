@@ -140,10 +140,9 @@ impl Copier {
             }
 
             // A fetch ends with its segment, which may have a single record.
-            while let Some((last, _)) = fetched
-                .values
-                .last()
-                .filter(|_| was_done && fetched.values.len() < FINAL_RECORDS_MAX)
+            while was_done
+                && fetched.values.len() < FINAL_RECORDS_MAX
+                && let Some((last, _)) = fetched.values.last()
             {
                 let more = timeout(
                     REQUEST_TIMEOUT,

@@ -61,17 +61,19 @@ impl Workload {
         history: Arc<History>,
         is_aged: bool,
     ) -> Arc<Self> {
-        for partition in (0..PARTITIONS).filter(|_| is_aged) {
-            history.model((TOPIC, partition), |model| {
-                for offset in old_offsets() {
-                    model.note_sent(&offset.to_string());
-                    model.note_acknowledged(
-                        offset,
-                        [Content::keyless(&offset.to_string())],
-                        Origin::default(),
-                    );
-                }
-            });
+        if is_aged {
+            for partition in 0..PARTITIONS {
+                history.model((TOPIC, partition), |model| {
+                    for offset in old_offsets() {
+                        model.note_sent(&offset.to_string());
+                        model.note_acknowledged(
+                            offset,
+                            [Content::keyless(&offset.to_string())],
+                            Origin::default(),
+                        );
+                    }
+                });
+            }
         }
 
         Arc::new(Self {

@@ -968,10 +968,11 @@ impl Cluster {
 
             if let Some(life) = running {
                 let _span = tracing::error_span!("node", id = machine.id).entered();
-                let foreign_bucket = machine
-                    .bucket
-                    .as_ref()
-                    .filter(|_| !machine.may_change_bucket);
+                let foreign_bucket = if machine.may_change_bucket {
+                    None
+                } else {
+                    machine.bucket.as_ref()
+                };
                 let changes = || foreign_bucket.map(|bucket| bucket.counts().changes());
                 let before = changes();
 

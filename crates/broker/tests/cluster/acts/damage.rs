@@ -84,9 +84,11 @@ impl Damage {
             self.wound_replicas(site, *partition, &nodes, replicas.len(), *start);
         }
 
-        for &node in struck.iter().filter(|_| self != Self::Running) {
-            site.world().begin(site.machine(node));
-            site.pause(2000).await;
+        if self != Self::Running {
+            for &node in &struck {
+                site.world().begin(site.machine(node));
+                site.pause(2000).await;
+            }
         }
 
         site.wait_until_running().await;

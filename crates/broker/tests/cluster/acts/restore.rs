@@ -47,12 +47,12 @@ impl Restore {
         back_up(stage, committed).await;
 
         let mut old_ends = BTreeMap::new();
-        for partition in PARTITIONS.into_iter().filter(|_| has_age_limit) {
-            old_ends.insert(
-                partition,
-                former.model(partition, |model| model.known_end()),
-            );
-            former.wait_until_uploaded(partition).await;
+        if has_age_limit {
+            for partition in PARTITIONS {
+                let known_end = former.model(partition, |model| model.known_end());
+                old_ends.insert(partition, known_end);
+                former.wait_until_uploaded(partition).await;
+            }
         }
 
         stage.work_during(former, sleep(WORK)).await;
@@ -130,10 +130,11 @@ impl Restore {
             1,
         );
 
-        former
-            .nodes()
-            .filter(|_| self.is_former_dead)
-            .for_each(|node| former.kill(node));
+        if self.is_former_dead {
+            for node in former.nodes() {
+                former.kill(node);
+            }
+        }
 
         let changes = former.objects().bucket.counts().changes();
         let plan = self.prepare_disks(new).await;

@@ -75,12 +75,10 @@ impl UncleanElection {
             site.count(Reason::UncleanElection.case(), loss.record_count);
 
             // An empty replica has to abort them itself.
-            for transaction in loss
-                .transactions
-                .into_iter()
-                .filter(|_| self.disk != DiskFate::Wiped)
-            {
-                abort(site, stale, partition, transaction).await;
+            if self.disk != DiskFate::Wiped {
+                for transaction in loss.transactions {
+                    abort(site, stale, partition, transaction).await;
+                }
             }
         }
 

@@ -167,7 +167,7 @@ impl Generator {
         self.add_bucket_faults(&mut scenario.faults, may_stall);
     }
 
-    /// It collides with most faults of nodes, and then follows them.
+    /// Adds the end of tiering, which collides with most faults of nodes, and then follows them.
     fn add_end_of_tiering(&self, planned: &mut Vec<Planned>) {
         let fault = Fault::Intervention(Intervention::EndTiering);
         self.add(planned, vec![fault.clone()]);

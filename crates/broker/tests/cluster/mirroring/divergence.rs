@@ -1,4 +1,4 @@
-//! A source that loses records does not take them from the mirror, and its new ones are not appended behind them.
+//! A source that loses records does not take them from the mirror, and its new ones are not appended after them.
 
 use std::path::Path;
 

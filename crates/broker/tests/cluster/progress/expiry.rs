@@ -17,7 +17,7 @@ use crate::stage::Stage;
 
 /// The retention that all topics get in the end. It must not be below the local retention of a tiered topic.
 const LAST_RETENTION: Duration = Duration::from_secs(1);
-/// That of all topics. With fewer replicas in the ISR, the last records may be uncommitted.
+/// The minimum ISR of all topics. With fewer replicas in the ISR, the last records may be uncommitted.
 const MIN_ISR: usize = 2;
 
 /// All that the expiry of a partition depends on. The bound begins again whenever this changes.

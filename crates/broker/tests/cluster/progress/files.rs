@@ -18,9 +18,9 @@ const TIME_DIGITS: Range<usize> = 8..20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FolderKind {
-    /// That of a replica.
+    /// The folder of a replica.
     Log,
-    /// It awaits its deletion, or has a copy that is under way.
+    /// The folder awaits its deletion, or has a copy that is under way.
     Passing,
     /// The replica has given these records up, at this time of its clock.
     SetAside { at_ms: i64 },
@@ -32,9 +32,9 @@ pub(super) enum FolderKind {
 pub(super) struct Folder {
     pub(super) path: PathBuf,
     pub(super) kind: FolderKind,
-    /// Those of the segments in the log, which include an empty active one.
+    /// The base offsets of the segments in the log, which include an empty active one.
     pub(super) base_offsets: Vec<i64>,
-    /// Those with records, in the order of their offsets.
+    /// The segments with records, in the order of their offsets.
     pub(super) segments: Vec<Segment>,
 }
 
@@ -60,7 +60,7 @@ impl Folder {
     }
 }
 
-/// That of the replica, if the node has one.
+/// The folder of the replica, if the node has one.
 pub(super) fn log_in(folders: &[Folder]) -> Option<&Folder> {
     folders.iter().find(|folder| folder.kind == FolderKind::Log)
 }

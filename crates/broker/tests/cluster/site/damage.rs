@@ -26,7 +26,7 @@ pub(crate) struct StoredBatch {
 pub(crate) enum Wound {
     /// A bit flips in the byte at this position of the batch.
     Flip(usize),
-    /// Its file ends at this position of the batch.
+    /// The segment's file ends at this position of the batch.
     Cut(usize),
     /// The `.log` file of its segment is removed.
     LostFile,

@@ -68,7 +68,7 @@ impl Content {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) epoch: i32,
-    /// Its id, its epoch and the first sequence number.
+    /// The producer's id, its epoch and the first sequence number.
     pub(crate) producer: (i64, i16, i32),
     pub(crate) is_transactional: bool,
     pub(crate) timestamp: i64,

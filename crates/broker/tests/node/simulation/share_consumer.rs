@@ -90,7 +90,7 @@ pub struct ShareSession {
     epoch: i32,
     /// The limit of the next fetches.
     pub max_records: i32,
-    /// Their `ShareAcquireMode`.
+    /// The `ShareAcquireMode` of the fetches.
     pub acquire_mode: i8,
     /// The offsets without a record that the last fetch has acquired.
     pub gaps: Vec<i64>,

@@ -53,7 +53,7 @@ impl Versions {
         commit_offsets: 5,
         end: 5,
     };
-    /// Those of librdkafka, which keeps its epoch over transactions.
+    /// The versions of librdkafka, which keeps its epoch over transactions.
     pub const LIBRDKAFKA: Self = Self {
         init: 4,
         add: Some(3),
