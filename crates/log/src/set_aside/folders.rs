@@ -181,16 +181,23 @@ impl SetAsideWriter {
         Ok(self.outcome.path.clone())
     }
 
-    /// Turns the folder from [`Self::take_folder`] into a [`SetAsideFolder`]. Blocks.
+    /// Turns the folder from [`Self::take_folder`] into a [`SetAsideFolder`], or deletes it if it has no records.
+    /// Blocks.
     ///
     /// # Errors
     /// Returns the disk's error. The folder may then stay a stray partition.
     pub fn set_taken_folder_aside(&mut self) -> io::Result<()> {
         let folder = &self.outcome.path;
+        let size_bytes = SegmentFiles::of(&*self.disk, folder)?.size_bytes;
+        if size_bytes == 0 {
+            return self.disk.remove_directory_all(folder);
+        }
+
         self.disk
             .remove_file(&folder.join(partition_metadata::FILE_NAME))?;
         self.disk.sync_directory(folder)?;
-        self.outcome.set_aside_bytes = SegmentFiles::of(&*self.disk, folder)?.size_bytes;
+        self.outcome.set_aside_bytes = size_bytes;
+
         Ok(())
     }
 
