@@ -178,7 +178,6 @@ fn expiry_time_of(own_ms: i64, others_ms: Option<i64>, majority_ms: Option<i64>)
     };
 
     // The last majority may have included this clock, and have been corrected since.
-
     majority_ms.map(|majority_ms| majority_ms.min(others_ms))
 }
 
@@ -394,6 +393,24 @@ impl Partition {
         }
 
         clocks.expiry_time_ms(self.environment.clock.now_ms())
+    }
+
+    /// Whether another broker has reported its time since the start of this one.
+    pub(crate) fn has_compared_clocks(&self) -> bool {
+        let last = self.directory().shared.clocks.last.lock();
+        last.is_some_and(|last| last.others.is_some())
+    }
+
+    /// Behaves as if the other brokers had just reported the time of this clock.
+    #[cfg(test)]
+    pub(crate) fn confirm_clock(&self) {
+        let own = Reading::of(self.environment.clock.now_ms());
+        *self.directory().shared.clocks.last.lock() = Some(Comparison {
+            own,
+            others: Some(own),
+            awaits_others: false,
+            verdict: Verdict::Right,
+        });
     }
 
     /// The latest time by which another broker may let records expire, in milliseconds since 1970. `None` if

@@ -112,7 +112,9 @@ impl<'a> Remover<'a> {
                 self.give_up_segments(log, start).map_err(partial_change)?
             }
             Removal::Divergence { end } => {
+                // A broker that has just returned may not know yet that its clock is ahead.
                 if self.set_aside.is_some()
+                    && self.partition.has_compared_clocks()
                     && self.first_offset_to_set_aside(log)? >= reader.log_end_offset()
                 {
                     self.set_aside = None;

@@ -74,6 +74,8 @@ pub(super) struct Replica {
     /// divergence.
     was_handed_over: bool,
     offsets: Offsets,
+    /// The size of the log on this disk.
+    size_bytes: u64,
     /// The end of the records that have been compacted.
     cleaned_end: Offset,
     config: Arc<TopicConfig>,
@@ -113,6 +115,7 @@ impl Replica {
             is_resyncing,
             was_handed_over: matches!(removal, Removal::Divergence { .. }) && log.was_handed_over(),
             offsets: partition.offsets.current(),
+            size_bytes: partition.reader().size_bytes(),
             cleaned_end: partition.reader().cleaned_end(),
             config: partition.config(),
             was_tiered: partition.reader().was_tiered(),
@@ -123,9 +126,12 @@ impl Replica {
 
     /// The disposal of records that a follower gives up because of its leader's start.
     fn given_up(&self) -> Disposal {
+        let may_exceed_size_limit = u64::try_from(self.config.retention_bytes)
+            .is_ok_and(|limit| self.was_tiered || self.size_bytes >= limit);
+
         // A replica in the ISR has taken part in every DeleteRecords, but replicas differ in what a size limit removes.
         let is_unexplained =
-            self.was_in_sync && !self.is_compared_with_leader && self.config.retention_bytes < 0;
+            self.was_in_sync && !self.is_compared_with_leader && !may_exceed_size_limit;
 
         Disposal::SetAside(if self.has_stale_limits {
             // Stale limits may have moved the leader's start past records that only this replica has.

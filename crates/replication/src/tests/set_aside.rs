@@ -286,6 +286,8 @@ async fn follower_sets_aside_what_lies_before_the_start_of_a_new_leader_unless_i
 
         partition.set_config(Arc::new(TopicConfig {
             retention_ms,
+            // A limit that the log has not reached explains nothing.
+            retention_bytes: 1 << 30,
             ..TopicConfig::clone(&partition.config())
         }));
         partition.delete_records(Some(Offset(3))).unwrap();
@@ -380,10 +382,15 @@ async fn broker_learns_of_a_rebuild_at_its_start_or_later() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn expired_records_that_a_leader_lacks_are_not_set_aside() {
-    let fixture = ten_records().await;
-    truncate(&fixture, 4);
-    assert_eq!(set_aside(&fixture), [[0; 0]; 0]);
+async fn expired_records_that_a_leader_lacks_are_set_aside_only_while_the_clock_is_unconfirmed() {
+    let unconfirmed = ten_records().await;
+    truncate(&unconfirmed, 4);
+    assert_eq!(set_aside(&unconfirmed), [[4, 5, 6, 7, 8, 9]]);
+
+    let confirmed = ten_records().await;
+    confirmed.partition.confirm_clock();
+    truncate(&confirmed, 4);
+    assert_eq!(set_aside(&confirmed), [[0; 0]; 0]);
 }
 
 #[tokio::test(start_paused = true)]
