@@ -85,10 +85,16 @@ fn named<T>(path: &Path, result: io::Result<T>) -> io::Result<T> {
 pub struct NamingDisk(pub Arc<dyn Disk>);
 
 /// An open file, with the name under which it was opened.
-#[derive(Debug)]
 struct NamedFile {
     path: Box<Path>,
     file: Arc<dyn DiskFile>,
+}
+
+/// Shows only the path, for the errors of system calls that use the file's descriptor directly.
+impl fmt::Debug for NamedFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.path.display())
+    }
 }
 
 impl Disk for NamingDisk {
