@@ -43,8 +43,8 @@ log.cleaner.backoff.ms=500";
 /// The nodes of a cluster.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Layout {
-    /// This number of controllers, and three brokers. `with_machines` gives each controller a network interface and a disk of
-    /// its own.
+    /// This number of controllers, and three brokers. `with_machines` gives each controller a network interface and a
+    /// disk of its own.
     Separate {
         controllers: usize,
         with_machines: bool,

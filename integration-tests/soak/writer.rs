@@ -57,7 +57,8 @@ impl Writer {
             .set("sasl.username", USER)
             .set("sasl.password", PASSWORD)
             .set("enable.idempotence", "true")
-            // Longer than any fault. If a login is renewed and times out, librdkafka fails the records that wait for it.
+            // Longer than any fault. If a login is renewed and times out, librdkafka fails the records that wait
+            // for it.
             .set("socket.timeout.ms", "60000")
             .set("reconnect.backoff.max.ms", "1000")
             .create_with_context(Reporting(sender.clone()))?;

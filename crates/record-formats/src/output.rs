@@ -149,7 +149,7 @@ fn magnitude_digits(bytes: &[u8], is_negative: bool) -> String {
         for digit in &mut digits {
             carry += *digit * factor;
             *digit = carry % 10;
-            carry = carry / 10;
+            carry /= 10;
         }
 
         while carry > 0 {

@@ -266,7 +266,8 @@ impl ClientTelemetry {
         }
     }
 
-    /// Runs work on a client instance. One whose subscription has changed starts again, so that it can ask for the new one.
+    /// Runs work on a client instance. One whose subscription has changed starts again, so that it can ask for the
+    /// new one.
     fn with_instance<T>(
         &self,
         client: &Client,

@@ -12,7 +12,7 @@ use crate::stage::Stage;
 pub(super) const TOPIC: &str = "wounded";
 const PARTITION: Partition = (TOPIC, 0);
 const VALUES: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
-/// The number of those that are copied before the damage.
+/// The number of values that are copied before the damage.
 const COPIED: usize = 2;
 
 pub(super) async fn damage_source(stage: &Stage<'_>) {
