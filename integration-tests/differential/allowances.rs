@@ -75,6 +75,7 @@ impl Allowances {
         if is_denied {
             list.deviations.append(&mut list.denied);
         }
+
         Ok(Self(list))
     }
 

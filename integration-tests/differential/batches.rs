@@ -123,6 +123,7 @@ fn varint(bytes: &mut Vec<u8>, value: i64) {
         bytes.push(u8::try_from(rest & 0x7f).unwrap_or(0) | 0x80);
         rest >>= 7;
     }
+
     bytes.push(u8::try_from(rest).unwrap_or(0));
 }
 

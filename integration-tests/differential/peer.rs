@@ -124,12 +124,12 @@ impl Peer {
         })
     }
 
-    /// Its log directory, which answers may contain.
+    /// The broker's log directory, which answers may contain.
     pub(crate) fn data(&self) -> PathBuf {
         self.nodes[1].data()
     }
 
-    /// Its ports by name, which answers may contain.
+    /// The broker's ports by name, which answers may contain.
     pub(crate) fn ports(&self) -> impl Iterator<Item = (&'static str, u16)> {
         ["port", "controller's port"]
             .into_iter()
@@ -220,6 +220,7 @@ impl Peer {
             // Anything else that arrives on this connection would be taken for the next answer.
             self.disconnect();
         }
+
         outcome.with_context(|| format!("{} at {}", self.name, self.nodes.bootstrap()))
     }
 
@@ -246,6 +247,7 @@ impl Peer {
         if !is_answered && self.send(API_VERSIONS, 0, false, &[])?.is_none() {
             return Ok(Outcome::Closed);
         }
+
         let Some(answer) = self.receive()? else {
             return Ok(Outcome::Closed);
         };

@@ -126,6 +126,7 @@ impl fmt::Display for Value {
                 for (index, element) in elements.iter().enumerate() {
                     write!(f, "{}{element}", if index == 0 { "" } else { ", " })?;
                 }
+
                 f.write_str("]")
             }
             Self::Struct(fields) => {
@@ -133,6 +134,7 @@ impl fmt::Display for Value {
                 for (index, (name, value)) in fields.iter().enumerate() {
                     write!(f, "{}{name}={value}", if index == 0 { "" } else { ", " })?;
                 }
+
                 f.write_str("}")
             }
             Self::Symbol(name) => write!(f, "<{name}>"),
@@ -310,6 +312,7 @@ impl Encoder<'_> {
                 if nullable {
                     self.bytes.push(1);
                 }
+
                 self.structure(fields, value)?;
             }
             (kind, value) => bail!("{value} is not a {kind:?}"),
@@ -335,6 +338,7 @@ impl Encoder<'_> {
                 .push(u8::try_from(value & 0x7f).unwrap_or(0) | 0x80);
             value >>= 7;
         }
+
         self.bytes.push(u8::try_from(value).unwrap_or(0));
     }
 }

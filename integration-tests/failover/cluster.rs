@@ -67,7 +67,7 @@ impl fmt::Display for Layout {
 
 /// The nodes. Dropping them kills the processes and deletes their data.
 pub(crate) struct Cluster {
-    /// Those of the controllers, by their ids. They are dropped first, which thaws their disks.
+    /// The machines of the controllers, by their ids. They are dropped first, which thaws their disks.
     machines: BTreeMap<i32, Machine>,
     _network: Option<Network>,
     nodes: Nodes,

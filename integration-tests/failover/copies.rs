@@ -95,6 +95,7 @@ impl Copies {
                 Ok(copies) => found = copies,
                 Err(error) => problem = Some(error),
             }
+
             Ok((found.len() >= expected.len()).then_some(()))
         });
 

@@ -32,7 +32,7 @@ impl Library {
         found.with_context(|| format!("unknown client: {name:?}"))
     }
 
-    /// Its name in reports and in the values of records.
+    /// The name in reports and in the values of records.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Librdkafka => "librdkafka",
@@ -53,7 +53,7 @@ pub(crate) enum Role {
 }
 
 impl Role {
-    /// Its name in reports.
+    /// The name in reports.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Producer => "producer",

@@ -24,7 +24,7 @@ pub(crate) enum Peer {
 }
 
 impl Peer {
-    /// Its name in reports.
+    /// The name in reports.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Dohle => "dohle",

@@ -66,7 +66,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// Its name in reports and options.
+    /// The name in reports and options.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Kill => "kill",

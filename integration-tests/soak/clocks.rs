@@ -76,6 +76,7 @@ pub(crate) fn tidy(node: &Node) -> Result<()> {
         // There is none without libfaketime.
         let _ = fs::remove_file(format!("/dev/shm/{name}_{process}"));
     }
+
     Ok(())
 }
 

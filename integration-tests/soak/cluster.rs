@@ -125,6 +125,7 @@ impl Cluster {
             self.nodes[*id].wait_until_listening()?;
             clocks::tidy(&self.nodes[*id])?;
         }
+
         Ok(())
     }
 

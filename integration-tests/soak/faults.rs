@@ -161,6 +161,7 @@ impl Run {
             if !run.cluster.nodes[id].is_running() {
                 run.cluster.start_again(&[id])?;
             }
+
             Ok(run.sickness())
         })?;
 

@@ -22,7 +22,7 @@ pub(crate) struct Stored {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Claim {
     pub(crate) partition: i32,
-    /// It is negative if librdkafka has lost the answer to a batch, and got that to the next one.
+    /// The offset, which is negative if librdkafka has lost the answer to a batch, and got that to the next one.
     pub(crate) offset: i64,
     pub(crate) number: u64,
 }

@@ -112,6 +112,7 @@ pub(crate) fn create(observer: &Observer) -> Result<()> {
         if topic.is_tiered {
             settings.extend(TIERING);
         }
+
         observer.create_topic(topic.name, topic.partitions, &settings)?;
     }
 

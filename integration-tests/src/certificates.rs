@@ -37,7 +37,7 @@ impl Certificates {
         Ok(Self { folder })
     }
 
-    /// Those that [`make`](Self::make) has made below `parent`.
+    /// The certificates that [`make`](Self::make) has made below `parent`.
     #[must_use]
     pub fn below(parent: &Path) -> Self {
         Self {

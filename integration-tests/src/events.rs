@@ -8,28 +8,28 @@ use anyhow::{Context, Result, bail};
 /// A record, as the broker acknowledged it or as a consumer received it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Record {
-    /// Its partition.
+    /// The record's partition.
     pub partition: i32,
-    /// Its offset in the partition.
+    /// The record's offset in the partition.
     pub offset: i64,
-    /// Its key, `None` if it has none.
+    /// The record's key, `None` if it has none.
     pub key: Option<String>,
-    /// Its value.
+    /// The record's value.
     pub value: String,
 }
 
 /// A record with everything that a client can see.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Payload {
-    /// Its partition.
+    /// The record's partition.
     pub partition: i32,
-    /// Its offset in the partition.
+    /// The record's offset in the partition.
     pub offset: i64,
-    /// Its key, `None` if it has none.
+    /// The record's key, `None` if it has none.
     pub key: Option<String>,
-    /// Its value, `None` if it has none.
+    /// The record's value, `None` if it has none.
     pub value: Option<String>,
-    /// Its headers in order; values may be null.
+    /// The record's headers in order; values may be null.
     pub headers: Vec<(String, Option<String>)>,
 }
 

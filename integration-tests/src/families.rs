@@ -145,7 +145,7 @@ pub struct Play<'a> {
 }
 
 impl Family {
-    /// Its name in tests and in `scenarios.yaml`.
+    /// The family's name in tests and in `scenarios.yaml`.
     #[must_use]
     pub fn name(&self) -> &str {
         self.name

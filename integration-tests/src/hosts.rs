@@ -69,7 +69,7 @@ pub struct Host {
 }
 
 impl Host {
-    /// Its address in the network.
+    /// The host's address in the network.
     #[must_use]
     pub fn address(&self) -> String {
         format!("198.18.0.{}", self.number)

@@ -13,7 +13,7 @@ const OFFSET_AND_LENGTH_SIZE: usize = 12;
 pub struct Batch {
     /// The offset of its first record.
     pub base_offset: i64,
-    /// Its total size in bytes.
+    /// The batch's total size in bytes.
     pub size: usize,
     /// The epoch of the leader that has appended it.
     pub leader_epoch: i32,

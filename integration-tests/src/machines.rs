@@ -25,9 +25,9 @@ pub enum Fault {
     Deaf,
     /// Nothing that it sends to other machines arrives. Programs outside still reach it.
     Apart,
-    /// Its disk finishes no write.
+    /// The machine's disk finishes no write.
     FrozenDisk,
-    /// Its disk is full.
+    /// The machine's disk is full.
     FullDisk,
 }
 
@@ -91,7 +91,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Its address in the network.
+    /// The machine's address in the network.
     #[must_use]
     pub fn address(&self) -> String {
         self.host.address()

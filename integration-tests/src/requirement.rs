@@ -32,6 +32,7 @@ pub fn skip(missing: &Missing) -> Result<Completion> {
     if everything_is_required() {
         bail!("required here, but missing: {missing}");
     }
+
     Ok(Completion::ignored_with(format!(
         "SKIPPED, missing: {missing}"
     )))

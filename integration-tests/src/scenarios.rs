@@ -9,7 +9,7 @@ use serde::Deserialize;
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Scenario {
-    /// Its name for drivers and in tests.
+    /// The scenario's name for drivers and in tests.
     pub id: String,
     /// What it tests, in one sentence.
     pub about: String,

@@ -7,9 +7,9 @@ use anyhow::{Context, Result};
 /// A file with its content.
 #[derive(Debug, Clone)]
 pub struct Source {
-    /// Its path.
+    /// The file's path.
     pub path: PathBuf,
-    /// Its content.
+    /// The file's content.
     pub text: String,
 }
 

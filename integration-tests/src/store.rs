@@ -50,11 +50,11 @@ pub trait Store {
 /// The stores that `scripts/setup bucket` installs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoreKind {
-    /// It has the protocol of S3.
+    /// A store with the protocol of S3.
     SeaweedFs,
     /// So has this one.
     Minio,
-    /// It has the protocol of Azure Blob Storage.
+    /// A store with the protocol of Azure Blob Storage.
     Azurite,
 }
 

@@ -607,6 +607,7 @@ fn the_manual_has_each_reason_of_the_gates() {
         if !path.contains("/removal") {
             continue;
         }
+
         let Some((_, rest)) = text.split_once("fn reason(") else {
             continue;
         };

@@ -399,6 +399,7 @@ fn row(
     if let count @ 1.. = cluster.followers.take_snapshots() {
         println!("  stand-ins have received {count} snapshots");
     }
+
     Ok(())
 }
 
@@ -412,6 +413,7 @@ fn print_memory(cluster: &Cluster, when: &str) -> Result<()> {
         let [now, peak] = cluster.memory(id)?.map(|bytes| bytes / 1e6);
         println!("  {when}, the {name} has {now:.0} MB, and has had {peak:.0} MB");
     }
+
     Ok(())
 }
 

@@ -435,6 +435,7 @@ impl Admin {
             if partition.error_code != 0 {
                 return Ok(Err(partition.error_code));
             }
+
             let index = partitions.binary_search(&partition.partition_index).ok();
             offsets[index.context("a partition that was not requested")?] = partition.offset;
         }
@@ -549,6 +550,7 @@ impl Admin {
                 if may_pass(coordinator.error_code) {
                     return Ok(None);
                 }
+
                 succeeded("a coordinator", coordinator.error_code)?;
             }
 

@@ -19,6 +19,7 @@ pub(crate) fn catch() -> Result<()> {
     for signal in [SIGINT, SIGTERM, SIGHUP] {
         signal_hook::flag::register(signal, Arc::clone(&INTERRUPTED))?;
     }
+
     Ok(())
 }
 
@@ -30,6 +31,7 @@ pub(crate) fn check() -> Result<()> {
     if INTERRUPTED.load(Ordering::Relaxed) {
         bail!("interrupted");
     }
+
     Ok(())
 }
 

@@ -84,7 +84,7 @@ impl Build {
 pub(crate) struct ServerInfo {
     /// The name that identifies its samples.
     pub(crate) name: String,
-    /// Its role in the comparison.
+    /// The server's role in the comparison.
     pub(crate) role: Role,
     /// How it was started.
     pub(crate) description: String,

@@ -181,6 +181,7 @@ impl Slot {
         if let Some(running) = self.running.take() {
             running.kill()?;
         }
+
         remove(&self.folder)?;
         self.discard_cluster()
     }
@@ -276,5 +277,6 @@ fn remove(folder: &Path) -> Result<()> {
     if folder.exists() {
         std::fs::remove_dir_all(folder).with_context(|| format!("remove {}", folder.display()))?;
     }
+
     Ok(())
 }

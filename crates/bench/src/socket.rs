@@ -140,6 +140,7 @@ impl Write for Socket {
         while let Some(tls) = self.tls.as_mut().filter(|tls| tls.wants_write()) {
             tls.write_tls(&mut self.tcp)?;
         }
+
         Ok(())
     }
 }

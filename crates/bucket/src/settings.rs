@@ -56,6 +56,7 @@ impl BucketSettings {
         if !config.remote_log().system_enable {
             return Ok(None);
         }
+
         let variables = std::env::vars_os()
             .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
         Self::parse(config.remote_storage_settings(), variables.collect()).map(Some)

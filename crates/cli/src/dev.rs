@@ -232,6 +232,7 @@ async fn next_ended(cluster: &DevCluster<'_>) -> anyhow::Result<(u8, ExitStatus,
         if let Some((id, status, process)) = cluster.take_ended() {
             return Ok((id, status, process.end().await));
         }
+
         changes.recv().await;
     }
 }

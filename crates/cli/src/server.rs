@@ -337,6 +337,7 @@ fn open_store(folder: &Path, offload: &dyn Offload) -> io::Result<Arc<dyn Metada
                 if !std::mem::replace(&mut is_reported, true) {
                     tracing::error!(%error, "the disk with the metadata is full; the node starts as soon as there is room");
                 }
+
                 offload.pause(FULL_DISK_DELAY);
             }
             opened => return Ok(Arc::new(opened?)),

@@ -173,6 +173,7 @@ pub fn all<K: Ord, T>(results: Results<K, T>) -> Result<BTreeMap<K, T>, ClientEr
     for (key, result) in results {
         values.insert(key, result?);
     }
+
     Ok(values)
 }
 

@@ -469,6 +469,7 @@ impl Cluster {
         if self.retries {
             self.warn_once(error.message());
         }
+
         self.wait_after(error).await
     }
 
@@ -959,6 +960,7 @@ impl Cluster {
         if let Some(idle) = state.idle.get_mut(&Route::Node(node.id)) {
             idle.retain(|connection| connection.leads_to(&node));
         }
+
         state.nodes.insert(node.id, node);
     }
 

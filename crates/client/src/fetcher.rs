@@ -279,6 +279,7 @@ impl Fetcher {
                     Err(error) if error.is_temporary() => self.look_up_soon(),
                     metadata => self.start_tasks(metadata?)?,
                 }
+
                 Ok(Vec::new())
             }
             Some((id, event)) = self.events.recv() => self.accept(id, event),

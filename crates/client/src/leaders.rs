@@ -20,6 +20,7 @@ pub fn by_topic<'a>(
     for (topic, index) in partitions {
         topics.entry(topic.clone()).or_default().push(*index);
     }
+
     topics.into_iter()
 }
 

@@ -108,6 +108,7 @@ impl DynamicLayers {
                 for synonym in broker_synonyms(name) {
                     settings.remove(synonym);
                 }
+
                 settings.set(name, text, layer.origin());
             }
         }

@@ -183,6 +183,7 @@ fn unescape(units: &[u16], entry: &mut Entry) -> String {
             text.push(unit);
             continue;
         }
+
         let Some(escaped) = rest.next() else { break };
         let character = u8::try_from(escaped).unwrap_or_default();
         if character == b'u' {

@@ -386,6 +386,7 @@ impl ServerConfig {
         if let Some(listen) = listen {
             settings.set_listen(listen)?;
         }
+
         Ok(Self::resolve(&settings)?.0)
     }
 

@@ -65,6 +65,7 @@ fn as_utf_8(latin_1: &str) -> Option<String> {
     if latin_1.is_ascii() {
         return None;
     }
+
     let bytes: Option<Vec<u8>> = latin_1.chars().map(|c| u8::try_from(c).ok()).collect();
     String::from_utf8(bytes?).ok()
 }

@@ -131,6 +131,7 @@ fn parse_double(text: &str) -> Option<f64> {
     if !digits.ends_with(|last: char| last.is_ascii_digit() || last == '.') {
         return None;
     }
+
     digits.parse().ok()
 }
 
@@ -455,6 +456,7 @@ fn duration_parts(mut text: &str, units: &[(char, u64)]) -> Option<Duration> {
         if digits.starts_with('+') {
             return None;
         }
+
         digits.parse::<u64>().ok()
     };
 

@@ -85,6 +85,7 @@ impl EncodedRecords {
         for record in self.iter() {
             batch.record(0, Some(record.key), record.value, &[]);
         }
+
         batch.size_bytes()
     }
 

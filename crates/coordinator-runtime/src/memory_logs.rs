@@ -67,6 +67,7 @@ impl MemoryLogs {
         for log in self.state().logs.values_mut() {
             log.high_watermark = log.end_offset;
         }
+
         self.advanced.send_modify(|count| *count += 1);
     }
 

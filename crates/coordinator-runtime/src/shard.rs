@@ -401,6 +401,7 @@ impl<C: Coordinator> Shard<C> {
         {
             inbox.push(event);
         }
+
         self.decide_requests(inbox).await;
     }
 
@@ -837,6 +838,7 @@ impl<C: Coordinator> Shard<C> {
         if self.committing.is_empty() {
             return;
         }
+
         let Some(high_watermark) = self.options.logs.high_watermark(self.options.led) else {
             return;
         };

@@ -63,6 +63,7 @@ impl<T: Clone + Ord> Timers<T> {
         if self.next()? > now {
             return None;
         }
+
         let (_, key) = self.by_time.pop_first()?;
         self.by_key.remove(&key);
         Some(key)

@@ -14,7 +14,7 @@ pub enum SettingsError {
     InvalidProxyPort {
         /// The system property.
         property: String,
-        /// Its value.
+        /// The property's value.
         value: String,
     },
     /// A URL with this scheme would need a proxy for SOCKS.

@@ -91,6 +91,7 @@ impl Proxy {
             let scheme = url.scheme_str().unwrap_or("http");
             return Err(SettingsError::SocksProxy(scheme.to_owned()));
         }
+
         Ok(())
     }
 

@@ -526,7 +526,7 @@ async fn a_body_that_nobody_reads_holds_up_its_source() {
 
 #[tokio::test(start_paused = true)]
 async fn an_upload_that_has_timed_out_gives_its_memory_back() {
-    /// Its receiver learns when it is dropped.
+    /// The upload's receiver learns when it is dropped.
     struct Upload {
         bytes: Vec<u8>,
         _sender: oneshot::Sender<()>,

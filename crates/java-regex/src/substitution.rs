@@ -168,6 +168,7 @@ fn parts(
                     if unknown == UnknownGroups::AreErrors {
                         return Err(SubstitutionError::UnknownGroup(first.to_string()));
                     }
+
                     parts.push(Part::Text('$'));
                     continue;
                 }

@@ -210,6 +210,7 @@ impl<'a> Translation<'a> {
         if self.flags.case_insensitive {
             return self.with_case(format!("[{}]", self.range(character, character)));
         }
+
         literal(character)
     }
 

@@ -411,6 +411,7 @@ impl Mirrors {
             for (id, _) in self.clone().topics_of(&name) {
                 self.topics.get_mut(&id)?.mirror_name.clear();
             }
+
             self.copies.remove_mut(&name);
             return self.by_name.remove_mut(&name).then_some(());
         }

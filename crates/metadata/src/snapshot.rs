@@ -116,6 +116,7 @@ impl Image {
         for record in records {
             replay.apply(record)?;
         }
+
         Ok(replay.image().clone())
     }
 

@@ -128,6 +128,7 @@ mod tests {
         for good in ["orders", "a.b_c-D9", &"x".repeat(249)] {
             assert_eq!(TopicName::from(good).validate(), Ok(()), "{good}");
         }
+
         for bad in ["", ".", "..", "a b", "ä", "a/b", &"x".repeat(250)] {
             assert!(TopicName::from(bad).validate().is_err(), "{bad}");
         }

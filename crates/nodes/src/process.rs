@@ -436,6 +436,7 @@ impl Running {
         if !finished.status.success() {
             bail!("{name}: {}\n{}", finished.status, finished.text());
         }
+
         Ok(finished)
     }
 }

@@ -53,6 +53,7 @@ impl AssertionSource {
                 if signer.is_some() {
                     tracing::warn!("{KEY_FILE} has no effect, because {FILE} is set");
                 }
+
                 Ok(Some(Self::File(path.into())))
             }
             (None, signer) => Ok(signer.map(Self::Key)),

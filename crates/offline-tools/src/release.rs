@@ -70,6 +70,7 @@ pub(crate) fn release(
             if !found.is_at_least_4_4 {
                 share_state::check_no_letters_wait(disk, config, &directories.locked)?;
             }
+
             describe(found, out)?;
         }
     }

@@ -75,6 +75,7 @@ pub fn entries<'a>(
         let tag = varint(&mut input)?;
         entries.push((tag >> 3, value(tag, &mut input, 0, count)?));
     }
+
     Ok(entries)
 }
 
@@ -208,5 +209,6 @@ fn put_varint(output: &mut Vec<u8>, mut number: u64) {
         output.push(number as u8 | 0x80);
         number >>= 7;
     }
+
     output.push(number as u8);
 }

@@ -235,6 +235,7 @@ pub(crate) fn put_varlong(buffer: &mut BytesMut, value: i64) {
         buffer.put_u8(zigzag.to_le_bytes()[0] | 0x80);
         zigzag >>= 7;
     }
+
     buffer.put_u8(zigzag.to_le_bytes()[0]);
 }
 

@@ -469,6 +469,7 @@ impl BufRead for SnappyReader<'_> {
         while self.position == self.block.len() && !self.rest.is_empty() {
             self.next_block()?;
         }
+
         Ok(&self.block[self.position..])
     }
 

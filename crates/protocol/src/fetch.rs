@@ -94,6 +94,7 @@ impl FetchEncoder {
             writer.int16(error_code);
             writer.int32(session_id);
         }
+
         writer.array_length(topic_count, self.flexible());
     }
 
@@ -104,6 +105,7 @@ impl FetchEncoder {
         } else {
             writer.string(name, self.flexible());
         }
+
         writer.array_length(partition_count, self.flexible());
     }
 

@@ -134,6 +134,7 @@ impl<'a> Lz4Reader<'a> {
         if self.has_content_checksum {
             take::<4>(&mut self.rest)?;
         }
+
         Ok(())
     }
 }
@@ -149,6 +150,7 @@ impl BufRead for Lz4Reader<'_> {
         while self.position == self.block().len() && !self.has_ended {
             self.next_block()?;
         }
+
         Ok(&self.block()[self.position..])
     }
 

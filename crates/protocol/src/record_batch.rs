@@ -208,6 +208,7 @@ impl BatchHeader {
         if self.base_sequence < 0 {
             return self.base_sequence;
         }
+
         let sum = i64::from(self.base_sequence) + i64::from(self.last_offset_delta);
         i32::try_from(sum % (1_i64 << 31)).expect("a remainder modulo 2^31 fits")
     }

@@ -104,6 +104,7 @@ fn walk_body(body: &[u8]) -> Option<RecordOutline> {
         if !skip_sized(&mut rest)? {
             return None;
         }
+
         skip_sized(&mut rest)?;
     }
 
@@ -198,6 +199,7 @@ fn walk_straddling<R: BufRead + ?Sized>(reader: &mut R) -> io::Result<RecordOutl
         if !record.skip_sized()? {
             return Err(malformed());
         }
+
         record.skip_sized()?;
     }
 
@@ -298,12 +300,14 @@ mod tests {
                 let key = (size % 3 != 0).then_some(&value[..]);
                 builder.record(1000 + index as i64 * 77, key, Some(&value), &vec![("name", None); *headers]);
             }
+
             let count = builder.count();
             let mut payload = builder.build()[BatchHeader::SIZE_BYTES..].to_vec();
             if let Some((index, byte)) = damage {
                 let at = index.index(payload.len());
                 payload[at] = byte;
             }
+
             let whole = outlines(&payload[..], count);
             let pieces = outlines(BufReader::with_capacity(capacity, &payload[..]), count);
             prop_assert_eq!(&whole, &pieces);

@@ -517,6 +517,7 @@ fn check_records(
     if let Some(max_timestamp) = check_together(header, batch, rules, now_ms) {
         return Ok(max_timestamp);
     }
+
     check_each(header, batch, rules, now_ms, plain_bytes_max)
 }
 
@@ -712,6 +713,7 @@ mod tests {
             if stamped {
                 header = BatchHeader::decode(&with_log_append_time(&batch(Compression::None), NOW)).unwrap();
             }
+
             let refused = refused_time(&header, timestamp, 0, &rules, NOW).is_some();
             let is_accepted = accepted_times(&header, &rules, NOW).contains(&timestamp);
             prop_assert!(!(is_accepted && refused));
@@ -731,10 +733,12 @@ mod tests {
             for (timestamp, has_key) in &records {
                 builder.record(*timestamp, has_key.then_some(b"k"), Some(b"value"), &[]);
             }
+
             let mut batch = builder.build().to_vec();
             if let Some((position, value)) = changed && position < batch.len() {
                 batch[position] = value;
             }
+
             let rules = ValidationRules { log_append_time, compacted, timestamp_after_max_ms: 1, ..rules() };
             let header = BatchHeader::decode(&batch).unwrap();
             let each = check_each(&header, &batch, &rules, NOW, usize::MAX).ok();

@@ -537,6 +537,7 @@ impl Writer {
             self.buffer.put_u8(value.to_le_bytes()[0] | 0x80);
             value >>= 7;
         }
+
         self.buffer.put_u8(value.to_le_bytes()[0]);
     }
 

@@ -982,6 +982,7 @@ async fn regain_lost_entries(
         log.sync().await?;
         lost_entries.regain(end).await?;
     }
+
     Ok(())
 }
 

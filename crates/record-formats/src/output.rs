@@ -99,6 +99,7 @@ impl Output {
         for byte in bytes.iter().take(self.room() / 3 + 2) {
             write!(text, " {byte:02x}").expect("a string takes any text");
         }
+
         self.push(text.trim_start())
     }
 

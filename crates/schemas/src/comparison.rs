@@ -42,6 +42,7 @@ impl Effort {
         if depth > DEPTH_MAX {
             return Err(TooComplex);
         }
+
         self.steps_left = self.steps_left.checked_sub(1).ok_or(TooComplex)?;
         Ok(())
     }

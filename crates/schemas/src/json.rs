@@ -137,6 +137,7 @@ impl fmt::Display for Json {
                 for (index, item) in items.iter().enumerate() {
                     write!(f, "{}{item}", separator(index))?;
                 }
+
                 f.write_char(']')
             }
             Self::Object(members) => {
@@ -144,6 +145,7 @@ impl fmt::Display for Json {
                 for (index, (name, value)) in members.iter().enumerate() {
                     write!(f, "{}{}:{value}", separator(index), Quoted(name))?;
                 }
+
                 f.write_char('}')
             }
         }
@@ -275,6 +277,7 @@ impl<'a> Parser<'a> {
         while self.continues(items.is_empty(), "]", "a comma or ]")? {
             items.push(self.value(depth)?);
         }
+
         Ok(items)
     }
 

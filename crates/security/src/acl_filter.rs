@@ -50,6 +50,7 @@ impl AclBindingFilter {
         if self.pattern >= PATTERN_MIN && self.pattern != acl.pattern.code() {
             return false;
         }
+
         let Some(name) = &self.name else { return true };
         if self.pattern != MATCHING {
             return *name == acl.name;

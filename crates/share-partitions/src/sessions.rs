@@ -122,6 +122,7 @@ impl ShareSession {
         } else if epoch != FINAL_EPOCH {
             return Err(SessionError::InvalidEpoch);
         }
+
         Ok(())
     }
 
@@ -202,6 +203,7 @@ impl ShareSession {
             if let Some(active) = self.active.remove(&cached.turn) {
                 self.active.insert(self.last_turn, active);
             }
+
             cached.turn = self.last_turn;
         }
 

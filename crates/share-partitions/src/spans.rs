@@ -226,6 +226,7 @@ impl Spans {
         if offsets.is_empty() {
             return &mut [];
         }
+
         let first = self.split_at(offsets.start);
         let end = self.split_at(offsets.end);
         &mut self.0[first..end]

@@ -53,6 +53,7 @@ impl Settings {
         if delivery_count < self.delivery_count_limit {
             return Outcome::Available;
         }
+
         self.discarded(DeadLetterCause::DeliveryCountExceeded)
     }
 

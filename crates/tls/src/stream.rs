@@ -377,6 +377,7 @@ impl ByteStream for TlsStream {
         if self.decrypted_bytes > 0 || self.received.has_remaining() || self.is_ended {
             return Poll::Ready(Ok(()));
         }
+
         self.stream.poll_readable(context)
     }
 

@@ -164,6 +164,7 @@ impl Printing {
         if self.is_closed || self.failure.is_some() {
             return 0;
         }
+
         self.max
             .and_then(|max| usize::try_from(max - self.count).ok())
             .unwrap_or(usize::MAX)
@@ -284,5 +285,6 @@ pub(crate) fn run_consumer(
     if options.has("enable-systest-events") {
         writeln!(out, "shutdown_complete")?;
     }
+
     Ok(status)
 }

@@ -182,6 +182,7 @@ fn coordinator_json(
     if !kinds.contains(&kind) {
         return Ok(String::new());
     }
+
     let Some(record_type) = log.record_type(kind) else {
         return Ok(String::new());
     };

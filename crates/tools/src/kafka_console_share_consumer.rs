@@ -200,6 +200,7 @@ impl Worker<'_> {
             self.records = polled.map_err(|_| timed_out())??;
             self.print().await;
         }
+
         Ok(self.printing.exit_status())
     }
 

@@ -212,6 +212,7 @@ impl Selection {
         if let Some(patterns) = &self.topics {
             require_matches(patterns, mirror.topics.keys(), "topic of the mirror")?;
         }
+
         mirror.topics.retain(|name, _| self.includes(name));
         Ok(mirror)
     }

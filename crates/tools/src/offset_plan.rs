@@ -207,6 +207,7 @@ fn start_time(options: &Options) -> Result<Option<i64>, Failure> {
     if let Some(time) = options.value("to-datetime")? {
         return times::date_time(time).map(Some);
     }
+
     let Some(period) = options.value("by-duration")? else {
         return Ok(None);
     };

@@ -101,6 +101,7 @@ impl Options {
                 options.ignored.extend(position + 1..=arguments.len());
                 break;
             }
+
             let Some(dashed) = argument.strip_prefix('-').filter(|rest| !rest.is_empty()) else {
                 options.ignored.push(position);
                 continue;

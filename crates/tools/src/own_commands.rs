@@ -38,6 +38,7 @@ impl ClusterOptions {
             Some(servers) => properties.set("bootstrap.servers", servers),
             None => properties.set_default("bootstrap.servers", "localhost:9092"),
         }
+
         self.connect_with(&properties, client_id).await
     }
 

@@ -191,6 +191,7 @@ pub(crate) fn admin_of_brokers(options: &Options, client_id: &str) -> Result<Adm
     if let Some(servers) = options.value("bootstrap-server")? {
         properties.set("bootstrap.servers", servers);
     }
+
     prepare(&properties, client_id).map(Admin::new)
 }
 

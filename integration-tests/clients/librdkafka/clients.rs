@@ -194,6 +194,7 @@ pub(crate) fn consumer(
     for (name, value) in more {
         settings.set(*name, *value);
     }
+
     settings.create_with_context(watching).context("consumer")
 }
 
@@ -204,6 +205,7 @@ pub(crate) fn print_committed(offsets: &TopicPartitionList) -> Result<()> {
             print(&Event::Committed(entry.partition(), offset))?;
         }
     }
+
     Ok(())
 }
 
@@ -234,6 +236,7 @@ pub(crate) fn kafkas_name(code: RDKafkaErrorCode) -> String {
         if letter.is_ascii_uppercase() && !name.is_empty() {
             name.push('_');
         }
+
         name.push(letter.to_ascii_uppercase());
     }
 

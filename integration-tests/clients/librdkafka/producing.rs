@@ -45,6 +45,7 @@ pub(crate) fn partitioning(play: &Play) -> Result<()> {
         let key = format!("key-{number}");
         sender.send(&play.topic, None, Some(&key), &key, usize::MAX)?;
     }
+
     sender.finish()
 }
 

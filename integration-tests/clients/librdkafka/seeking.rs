@@ -131,6 +131,7 @@ fn list(play: &Play, partitions: &[i32], offset: Offset) -> Result<TopicPartitio
     for partition in partitions {
         list.add_partition_offset(&play.topic, *partition, offset)?;
     }
+
     Ok(list)
 }
 

@@ -39,6 +39,7 @@ pub(crate) fn play(play: &Play) -> Result<()> {
     while let Err(error) = copy(play, end, &mut begun) {
         report(&error);
     }
+
     Ok(())
 }
 

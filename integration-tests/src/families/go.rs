@@ -15,7 +15,7 @@ use crate::sources::{sources, texts};
 /// One library.
 #[derive(Debug, Clone)]
 pub(super) struct Library {
-    /// Its folder in `clients/go`.
+    /// The driver's folder in `clients/go`.
     pub(super) folder: &'static str,
 }
 

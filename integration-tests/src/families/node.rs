@@ -13,7 +13,7 @@ use crate::requirement::Missing;
 /// One library.
 #[derive(Debug, Clone)]
 pub(super) struct Library {
-    /// Its folder in `clients/node`.
+    /// The driver's folder in `clients/node`.
     pub(super) folder: &'static str,
 }
 

@@ -16,7 +16,7 @@ use crate::sources::{sources, texts};
 /// One library.
 #[derive(Debug, Clone)]
 pub(super) struct Library {
-    /// Its folder in `clients/python`.
+    /// The driver's folder in `clients/python`.
     pub(super) folder: &'static str,
     /// The folder of another version of the library, if the driver shares the rest of its modules with that version.
     pub(super) shares_with: Option<&'static str>,

@@ -13,7 +13,7 @@ use crate::process::Running;
 use crate::waiting::PATIENCE;
 
 const ACCOUNT: &str = "dohle";
-/// It is made up.
+/// A key that is made up.
 const ACCOUNT_KEY: &str = "dGhlIGtleSBvZiBhIHN0b3JlIG9uIHRoaXMgbWFjaGluZQ==";
 /// A shared access signature from that key, with which the test creates and lists the container.
 const SIGNATURE: &str = "sv=2019-12-12&ss=b&srt=sco&sp=rwlc&se=2999-01-01T00:00:00Z&sig=xYZ5%2B2s%2BmqC6RNxLNxk%2BvoP60cf3jrUzqsoLUwDKzPw%3D";
@@ -64,7 +64,7 @@ impl Store for Azurite {
         )
     }
 
-    /// It saves its objects only every few seconds and at its end, so SIGKILL would lose confirmed ones.
+    /// Azurite saves its objects only every few seconds and at its end, so SIGKILL would lose confirmed ones.
     fn kill(&mut self) -> Result<()> {
         let mut process = self.process.take().context("Azurite is not running")?;
         process.terminate();

@@ -18,7 +18,7 @@ use crate::waiting::{PATIENCE, wait_for};
 struct Service {
     name: &'static str,
     port: u16,
-    /// Its default would lie among the ports of outgoing connections.
+    /// The port for gRPC, whose default would lie among the ports of outgoing connections.
     grpc_port: u16,
 }
 

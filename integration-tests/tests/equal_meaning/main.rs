@@ -37,6 +37,7 @@ fn batches_of(path: &Path) -> Result<Vec<Bytes>> {
     while let Some(header) = BatchHeader::decode_complete(&bytes)? {
         batches.push(bytes.split_to(header.size_bytes()));
     }
+
     Ok(batches)
 }
 
@@ -142,6 +143,7 @@ fn recorded_logs_mean_what_their_checkpoints_say() -> Result<()> {
     for release in RELEASES {
         ensure!(compare(&recorded(release), &BTreeMap::new()).context(release)? >= 3);
     }
+
     Ok(())
 }
 

@@ -23,6 +23,7 @@ pub(crate) fn trials() -> Vec<Trial> {
                     "SKIPPED, missing: a temporary folder on a disk whose reads are counted",
                 ));
             }
+
             evicted_records_are_read_from_disk().map(|()| Completion::Completed)
         },
     )]

@@ -28,7 +28,7 @@ const PREFIX: [u8; 5] = [0, 0, 0, 0, 1];
 struct Sample {
     r#type: String,
     schema: String,
-    /// Their names and texts.
+    /// The names and texts of the referenced schemas.
     references: Vec<(String, String)>,
     values: Vec<Written>,
 }

@@ -17,7 +17,7 @@ use tempfile::TempDir;
 
 use crate::stage::trial_with_brokers;
 
-/// It gets an empty folder, which is the `TMPDIR` of its commands.
+/// A test, which gets an empty folder, which is the `TMPDIR` of its commands.
 type Test = fn(&Path) -> Result<()>;
 
 pub(crate) fn trials() -> Vec<Trial> {

@@ -29,6 +29,7 @@ fn with_current_names(text: &str) -> String {
     if text.contains(former) {
         eprintln!("The family {former} is now {current}.");
     }
+
     text.replace(former, current)
 }
 

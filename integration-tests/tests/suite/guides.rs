@@ -143,6 +143,7 @@ fn run(step: &Step, terminal: &mut Terminal) -> Result<()> {
         if index > 0 {
             terminal.start_make_run()?;
         }
+
         printed.extend(terminal.run(&commands.join("\n"))?);
     }
 

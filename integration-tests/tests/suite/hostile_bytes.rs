@@ -374,6 +374,7 @@ fn requests_sent_byte_by_byte(target: &mut Target<'_>) -> Result<()> {
         for connection in &mut connections {
             connection.send(&[*byte])?;
         }
+
         target.witness.looks()?;
     }
 

@@ -94,7 +94,7 @@ pub(crate) fn run(broker: &Broker, line: &str, status: i32, words: &str) -> Resu
 
 struct Pair {
     source: Broker,
-    /// It never compacts.
+    /// The broker with the copy, which never compacts.
     copy: Broker,
 }
 

@@ -116,9 +116,9 @@ enum Expectation<'a> {
     Identical,
     /// The output of Kafka's tool, apart from all numbers.
     SameShape,
-    /// Its status and its options.
+    /// The tool's status and its options.
     SameOptions,
-    /// Its status, and these words.
+    /// The tool's status, and these words.
     OwnWords(&'a str),
     /// Status 1, and these words.
     Refused(&'a str),

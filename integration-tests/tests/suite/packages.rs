@@ -25,6 +25,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         if said("id", &["-u"])?.trim() != "0" {
             return skip(&Missing("root, needed by the tests of packages".to_owned()));
         }
+
         install_and_serve().map(|()| Completion::Completed)
     })]
 }

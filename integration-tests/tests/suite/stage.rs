@@ -154,6 +154,7 @@ pub(crate) fn explained_by(cluster: &Cluster, result: Result<()>) -> Result<()> 
     if cluster.is_external() {
         return result;
     }
+
     result.with_context(|| format!("the broker's log ends with:\n{}", cluster.last_words()))
 }
 

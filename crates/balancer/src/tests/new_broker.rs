@@ -5,7 +5,7 @@ use super::*;
 /// How the sizes of partitions are distributed.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Sizes {
-    /// They differ by a factor of up to 20.
+    /// The sizes differ by a factor of up to 20.
     Similar,
     /// Each order of magnitude between 10 MiB and 10 GiB is equally likely.
     Scattered,
@@ -310,7 +310,7 @@ fn lower_bound_holds_for_any_moves() {
     }
 }
 
-/// It tries all placements.
+/// The test tries all placements.
 #[test]
 fn even_bytes_can_take_twice_the_replicas_that_the_new_broker_receives() {
     let before = cluster_of(&[&[1, 4, 4], &[5, 2, 2], &[]]);

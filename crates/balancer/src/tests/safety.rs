@@ -98,6 +98,7 @@ fn carry_out_all(cluster: &mut Cluster) {
         if moves.is_empty() {
             return;
         }
+
         carry_out(cluster, &moves);
     }
 
@@ -200,6 +201,7 @@ proptest! {
         if is_balanced {
             carry_out_all(&mut before);
         }
+
         before.brokers[4].state = BrokerState::Draining;
         let planned = plan(&before, Goal::Drain);
         let mut cluster = before.clone();
@@ -238,6 +240,7 @@ proptest! {
             broker.rack = None;
             broker.disks = vec![Disk { is_cordoned: false, room_bytes }];
         }
+
         cluster.partitions.retain(|it| it.replica_on(BrokerId(0)).is_none());
         prop_assert_eq!(plan(&cluster, BALANCE).full, BTreeSet::from([BrokerId(0)]));
         let counts: Vec<usize> = after(&cluster, BALANCE).loads().values().map(|it| it.replicas).collect();
@@ -252,10 +255,12 @@ proptest! {
                 broker.rack = None;
             }
         }
+
         for _ in 0..3 {
             let moves = plan(&cluster, BALANCE).moves;
             cluster.apply(&moves[..moves.len() / 3]);
         }
+
         let cluster = after(&cluster, BALANCE);
         for partitions in cluster.partitions.chunks(10).chain([&cluster.partitions[..]]) {
             let count = |broker: &Broker| partitions.iter().filter(|it| it.replica_on(broker.id).is_some()).count();

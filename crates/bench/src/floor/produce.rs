@@ -108,6 +108,7 @@ pub(super) fn put_varint(out: &mut Vec<u8>, mut value: usize) {
         out.push(value.to_le_bytes()[0] | 0x80);
         value >>= 7;
     }
+
     out.push(value.to_le_bytes()[0]);
 }
 

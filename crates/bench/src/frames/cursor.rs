@@ -126,6 +126,7 @@ impl<'a> Cursor<'a> {
             let size = self.varint()? as usize;
             self.take(size)?;
         }
+
         Ok(())
     }
 }

@@ -85,6 +85,7 @@ impl Exchange for Produce {
         if let Some(base_offsets) = &mut self.base_offsets {
             base_offsets.push(base_offset);
         }
+
         Ok(self.moved)
     }
 }

@@ -76,6 +76,7 @@ impl Link {
         while self.sent < frame.len() {
             self.sent += self.stream.write(&frame[self.sent..])?;
         }
+
         self.stream.flush()?;
         self.sent = 0;
         Ok(())
@@ -86,6 +87,7 @@ impl Link {
         if self.stream.has_tls() {
             return self.stream.read(&mut self.sink[..count]);
         }
+
         Ok(recv(self.stream.tcp(), &mut self.sink[..count], RecvFlags::TRUNC)?.1)
     }
 

@@ -159,6 +159,7 @@ impl ShareConsumer {
             self.session_epoch = FINAL_EPOCH;
             self.share_fetch(BTreeMap::new())?;
         }
+
         self.member_epoch = FINAL_EPOCH;
         succeeded("leave", self.heartbeat(None)?.error_code)
     }

@@ -29,7 +29,7 @@ pub(crate) struct Context<'a> {
     pub(crate) launcher: &'a dyn Launcher,
     /// The server that the cases share. In a cluster, this is node 1.
     pub(crate) running: &'a Running,
-    /// Its listener for the load: the one with TLS if the case asks for it.
+    /// The server's listener for the load: the one with TLS if the case asks for it.
     pub(crate) target: &'a Target,
     /// The data folder of the shared server.
     pub(crate) folder: &'a Path,

@@ -178,6 +178,7 @@ impl Case for Recovery {
         if folder.exists() {
             std::fs::remove_dir_all(folder)?;
         }
+
         Ok(())
     }
 }

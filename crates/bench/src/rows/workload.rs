@@ -44,6 +44,7 @@ impl Workload {
         if !self.consumes {
             metrics.push(lower(P99_MS, "p99", "ms"));
         }
+
         metrics.push(memory());
 
         let wanted = match self.same_batches {
@@ -111,6 +112,7 @@ impl Workload {
         if self.consumes {
             context.running.admin()?.delete_topic(self.name)?;
         }
+
         Ok(())
     }
 

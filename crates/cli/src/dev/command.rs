@@ -67,6 +67,7 @@ async fn wait(child: &mut Child) -> anyhow::Result<ExitStatus> {
         if let Some(status) = child.try_wait()? {
             return Ok(status);
         }
+
         changes.recv().await;
     }
 }

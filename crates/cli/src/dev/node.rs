@@ -128,6 +128,7 @@ impl NodeProcess {
         if lives {
             kill_process(Pid::from_child(&self.process), signal)?;
         }
+
         Ok(lives)
     }
 

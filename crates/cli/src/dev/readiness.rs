@@ -100,6 +100,7 @@ impl<'a> Probe<'a> {
             if !self.cluster.has_quorum() || self.all_see(&is_in_sync).await {
                 return Ok(());
             }
+
             sleep(POLL_INTERVAL).await;
         }
 

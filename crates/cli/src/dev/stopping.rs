@@ -70,6 +70,7 @@ async fn ancestor_ended(ancestors: &Ancestors) {
         if let Some(process) = ancestors.ended() {
             return say(&format!("stopping, because {process} has ended"));
         }
+
         sleep(ancestors.check_interval()).await;
     }
 }

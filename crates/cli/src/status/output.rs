@@ -39,6 +39,7 @@ impl Output {
             self.line(coded(finding));
             self.line(format_args!("  {}", finding.remedy()));
         }
+
         self.note_findings(findings);
     }
 

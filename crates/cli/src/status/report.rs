@@ -138,6 +138,7 @@ fn notes(findings: &[Finding]) -> String {
             for finding in same_remedy {
                 let _ = writeln!(text, "{}: {}", finding.severity().name(), coded(finding));
             }
+
             let _ = writeln!(text, "  {}", same_remedy[0].remedy());
         }
 

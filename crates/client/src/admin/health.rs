@@ -241,6 +241,7 @@ impl Admin {
         if liveness.quorum.is_none() {
             hidden.insert(HiddenPart::Controllers);
         }
+
         let racks = racks(liveness.brokers.iter().map(|(node, _)| node));
 
         let examined = liveness

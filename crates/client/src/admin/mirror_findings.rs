@@ -321,6 +321,7 @@ impl MirrorDescription {
                 names.into_iter().zip(counts).collect(),
             ));
         }
+
         troubles.extend(self.notes());
 
         let finding = |trouble| {

@@ -66,7 +66,7 @@ impl Admin {
         results_for(partitions.clone(), described)
     }
 
-    /// Those of these producers whose transactions hang: they are open in the partition, but no coordinator will end
+    /// Finds the hanging transactions of these producers: they are open in the partition, but no coordinator will end
     /// them there. Producers that have written since `before_ms`, in milliseconds since 1970, are left out.
     /// This is the rule of Kafka's tool, which needs that margin. [`Self::search_hanging_transactions`] does not.
     pub async fn find_hanging_transactions(

@@ -52,6 +52,7 @@ impl Admin {
             if *leader < 0 {
                 return Err(no_leader());
             }
+
             ids_by_leader.entry(*leader).or_default().push(id);
         }
 

@@ -312,6 +312,7 @@ impl TaskState {
         if let Some(target) = self.targets.get_mut(&partition) {
             target.start = Start::At(next);
         }
+
         self.report(Event::Records(partition, records, next)).await;
     }
 

@@ -105,6 +105,7 @@ impl Producer {
         if self.lookup.is_some() || self.partitions.is_empty() {
             return None;
         }
+
         let delay = self.settings.metadata_max_age.max(self.settings.backoff);
         Some(self.retry_due.unwrap_or(self.refreshed + delay))
     }
@@ -127,6 +128,7 @@ impl Producer {
             if !is_repeated {
                 self.backoff.reset();
             }
+
             self.retry_due = Some(now + self.backoff.next_delay());
         }
 

@@ -120,6 +120,7 @@ pub(super) fn check_not_forwarded(headers: &HeaderMap) -> Result<(), PageError> 
                        proxy in console.proxy.url.";
         return Err(PageError::new(StatusCode::FORBIDDEN, message));
     }
+
     Ok(())
 }
 
@@ -145,6 +146,7 @@ fn is_known(settings: &Settings, local_address: IpAddr, authority: &str) -> bool
     if authority.contains('@') {
         return false;
     }
+
     let Ok(authority) = authority.parse::<Authority>() else {
         return false;
     };

@@ -505,6 +505,7 @@ impl Change for Removal {
         if acls.operations.len() > 1 {
             return Err(PageError::invalid("An ACL has one operation."));
         }
+
         Ok(Self(acls))
     }
 

@@ -77,6 +77,7 @@ fn put_number(bytes: &mut Vec<u8>, number: i64) {
         bytes.push(rest.to_le_bytes()[0] | 0x80);
         rest >>= 7;
     }
+
     bytes.push(rest.to_le_bytes()[0]);
 }
 

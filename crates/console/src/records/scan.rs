@@ -433,6 +433,7 @@ impl Scan {
         if error.is_authorization_failure() {
             return Err(error.clone());
         }
+
         self.selector.findings.fail(partition, error);
         self.merge.abandon(partition);
         Ok(())

@@ -440,6 +440,7 @@ async fn unpack<'a>(
         if let Ok(records) = records_within(&batch.bytes, limited.record_bytes_max) {
             return (None, Ok(records));
         }
+
         findings.has_waited |= limited.large_batch.available_permits() == 0;
         permit = limited.large_batch.acquire().await.ok();
     }

@@ -274,6 +274,7 @@ impl RegistryClient {
         if let Some(schema) = cached() {
             return Ok(Some(schema));
         }
+
         let Some(body) = self.body(path, LIMITS).await? else {
             return Ok(None);
         };

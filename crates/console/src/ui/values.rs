@@ -74,6 +74,7 @@ pub(super) fn grouped(integer: &str) -> String {
         if index > 0 && (digits.len() - index).is_multiple_of(3) {
             text.push(',');
         }
+
         text.push(digit);
     }
 

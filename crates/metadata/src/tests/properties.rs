@@ -145,6 +145,7 @@ proptest! {
                 None => delta,
             });
         }
+
         let merged = merged.unwrap();
         check_touched(&merged);
         let (whole, _) = replay(Arc::default(), merged.to.metadata_offset(), &steps);

@@ -20,6 +20,7 @@ fn replay(from: &Arc<Image>, offset: i64, records: Vec<MetadataRecord>) -> Delta
     for record in &records {
         replay.apply(record).unwrap();
     }
+
     replay.finish()
 }
 

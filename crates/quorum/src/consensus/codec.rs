@@ -235,6 +235,7 @@ pub(crate) fn visit_records(
         while reader.remaining() > 0 {
             visit(read_record(reader)?);
         }
+
         Ok(())
     })
 }
@@ -335,6 +336,7 @@ pub(crate) fn encode_stored_membership(stored: &StoredMembership) -> Bytes {
         if let Some(log_id) = stored.log_id() {
             write_log_id(writer, log_id);
         }
+
         write_membership(writer, stored.membership());
     })
 }

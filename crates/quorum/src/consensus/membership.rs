@@ -357,6 +357,7 @@ impl Membership {
         if self.metrics.leads() {
             return Ok(self.changes.respond(request).await);
         }
+
         self.ask(request.clone()).await
     }
 

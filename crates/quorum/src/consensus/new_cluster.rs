@@ -95,6 +95,7 @@ impl NewCluster {
         if feature == features::KRAFT_VERSION || !features::is_supported(feature, level) {
             return false;
         }
+
         self.levels.retain(|(name, _)| name != feature);
         self.levels.push((feature.to_owned(), level));
         true
@@ -240,6 +241,7 @@ impl NewCluster {
         if disk.facts(&path)?.is_some() {
             disk.remove_file(&path)?;
         }
+
         disk.sync_directory(metadata_directory)
     }
 

@@ -214,6 +214,7 @@ impl VoterChanges {
             if Instant::now() >= deadline {
                 return Err(VoterChangeError::TimedOut);
             }
+
             sleep(PROGRESS_CHECK).await;
         }
 
@@ -373,6 +374,7 @@ impl VoterChanges {
         if self.metrics.quorum_kind() != QuorumKind::Dynamic {
             return Err(VoterChangeError::StaticQuorum { action });
         }
+
         Ok(())
     }
 
@@ -402,6 +404,7 @@ impl VoterChanges {
         if !self.metrics.endpoints_of(self.own_key).0.is_empty() {
             return Ok(());
         }
+
         self.set_endpoints(self.own_key, self.own_endpoints.clone(), deadline)
             .await
     }

@@ -361,6 +361,7 @@ impl FollowerTask {
                 if founding.and_then(Founding::rebuild).is_some() {
                     files.set_copy_aside()?;
                 }
+
                 files.write_founding(founding)
             };
 

@@ -296,6 +296,7 @@ impl KafkaObserver {
         if self.held.is_empty() {
             return Err(self.lost());
         }
+
         self.held.clear();
         Ok(())
     }

@@ -308,6 +308,7 @@ impl MetadataLogStore for FileStore {
             if size_bytes > size_bytes_max && !entries.is_empty() {
                 break;
             }
+
             entries.push(entry.clone());
         }
 

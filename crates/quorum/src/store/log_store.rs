@@ -308,6 +308,7 @@ impl RaftLogStorage<Types> for LogStore {
             if let (Ok(()), Some(last)) = (&result, last) {
                 synced_end.advance(last, generation);
             }
+
             callback.io_completed(result);
         }));
 

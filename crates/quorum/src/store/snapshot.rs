@@ -691,6 +691,7 @@ impl SnapshotFile {
                     if tag == MEMBERSHIP_TAG {
                         membership = Some(field.take_bytes(field.remaining())?);
                     }
+
                     Ok(tag == MEMBERSHIP_TAG)
                 })?;
 

@@ -71,6 +71,7 @@ impl SnapshotStore {
             if *store.is_damaged.borrow() {
                 return false;
             }
+
             let Some((_, file)) = store.current() else {
                 return true;
             };

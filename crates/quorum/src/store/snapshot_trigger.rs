@@ -72,6 +72,7 @@ pub(crate) async fn repair(raft: Raft, snapshots: SnapshotStore) {
             if raft.trigger().snapshot().await.is_err() {
                 return;
             }
+
             let _ = timeout(REPAIR_AGAIN, is_damaged.wait_for(|is_damaged| !is_damaged)).await;
         }
     }

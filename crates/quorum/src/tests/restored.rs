@@ -442,6 +442,7 @@ async fn stop_all(machines: &[Machine], quorums: &mut [Option<Quorum>]) {
             stop(machine, quorum);
         }
     }
+
     sleep(Duration::from_secs(1)).await;
 }
 

@@ -58,6 +58,7 @@ impl Temporal {
                 if !(0..SECONDS_PER_DAY * per_second).contains(&value) {
                     return None;
                 }
+
                 time.time().to_string()
             }
             Self::Timestamp(per_second) => {

@@ -235,6 +235,7 @@ impl Writer<'_> {
                 for (_, value) in values {
                     merged.extend(self.nested_entries(*value)?);
                 }
+
                 self.message(message, merged, depth)
             }
             (None, false) => self.value(field.kind, values[values.len() - 1].1, depth),
@@ -395,6 +396,7 @@ impl Writer<'_> {
             self.output.name(name)?;
             self.value(kind, value, 0)?;
         }
+
         self.output.push("}")
     }
 

@@ -63,6 +63,7 @@ pub(super) fn field_mask(json: &Json) -> Option<Vec<u8>> {
             if character.is_ascii_uppercase() {
                 snake_case.push('_');
             }
+
             snake_case.push(character.to_ascii_lowercase());
         }
 

@@ -418,6 +418,7 @@ pub(super) fn schema(state: &State, request: &ApiRequest, id: &str) -> Decided {
     if request.flag("fetchMaxId")? {
         answer["maxId"] = json!(state.highest_id(entry.subject.context()));
     }
+
     Ok(answer.into())
 }
 

@@ -336,6 +336,7 @@ impl Contents {
             self.former.truncate(FORMER_STATES_KEPT - 1);
             self.former.insert(0, self.state);
         }
+
         self.former
     }
 

@@ -135,6 +135,7 @@ impl<'a> Comparison<'a> {
         for branch in branches {
             verdict = verdict.and(self.compare(reader, *branch, depth)?);
         }
+
         Ok(verdict)
     }
 

@@ -107,6 +107,7 @@ impl Matcher<'_> {
                 return Ok(Some(DefaultValue::Branch(position, Box::new(value))));
             }
         }
+
         Ok(None)
     }
 

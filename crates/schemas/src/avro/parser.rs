@@ -203,6 +203,7 @@ impl Parser {
         for item in items {
             branches.push(self.declare(item, namespace)?);
         }
+
         self.check_branches(&branches)?;
         self.add("union", Type::Union(branches))
     }

@@ -46,6 +46,7 @@ impl<'a> Comparison<'a> {
             self.report(Fault::ProductExtended, place);
             return Ok(());
         }
+
         self.match_branches(pair, place, &reader.branches, &plain(pair.writer))
     }
 
@@ -59,6 +60,7 @@ impl<'a> Comparison<'a> {
             self.report(Fault::SumNarrowed, place);
             return Ok(());
         }
+
         self.match_branches(pair, place, &plain(pair.reader), &writer.branches)
     }
 

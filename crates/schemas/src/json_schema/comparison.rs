@@ -180,6 +180,7 @@ impl<'a> Comparison<'a> {
             for assumption in self.assumptions.drain(assumed_before..) {
                 self.assumed.remove(&assumption);
             }
+
             self.refuted.insert(pair, finding);
         }
 
@@ -259,6 +260,7 @@ impl<'a> Comparison<'a> {
                 if reader != writer {
                     self.report_keyword(Fault::EnumChanged { lost: writer }, place, "const");
                 }
+
                 spend_on_bytes(self.effort, reader.len())
             }
             (Shape::Not(reader), Shape::Not(writer)) => {
@@ -318,6 +320,7 @@ impl<'a> Comparison<'a> {
                 if reader.array_rules().unique_items && !writer.array_rules().unique_items {
                     self.report_keyword(Fault::UniqueItemsAdded, place, "uniqueItems");
                 }
+
                 self.arrays(pair, place, reader.array_rules(), writer.array_rules())
             }
             Type::Object => {

@@ -168,6 +168,7 @@ impl<'a> Comparison<'a> {
             let content_model = self.content_model(self.models(pair).1, pair.writer)?;
             self.report(Fault::SlotAdded(slot, content_model), place);
         }
+
         Ok(())
     }
 
@@ -176,6 +177,7 @@ impl<'a> Comparison<'a> {
             let content_model = self.content_model(self.models(pair).0, pair.reader)?;
             self.report(Fault::SlotRemoved(slot, content_model), place);
         }
+
         Ok(())
     }
 

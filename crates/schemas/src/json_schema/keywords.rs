@@ -233,6 +233,7 @@ impl<'a> Loader<'a> {
         if branches.is_empty() {
             return Err(Refusal::Expected("a list of at least one schema"));
         }
+
         node.combinators.insert(combinator, branches);
         Ok(())
     }

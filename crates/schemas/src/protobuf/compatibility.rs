@@ -35,6 +35,7 @@ pub(super) fn compare(
         if comparison.found.len() == INCOMPATIBILITIES_MAX {
             break;
         }
+
         comparison.messages(&reader.messages[reader_id], &writer.messages[writer_id])?;
     }
 

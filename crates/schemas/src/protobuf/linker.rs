@@ -160,6 +160,7 @@ impl Linker {
                 if !passes_on {
                     continue;
                 }
+
                 let Some(id) = self.files_by_path.get(&path) else {
                     continue;
                 };

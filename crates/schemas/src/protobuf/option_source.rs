@@ -40,6 +40,7 @@ impl Parser<'_> {
             while self.tokens.consume(",") {
                 settings.push(self.setting()?);
             }
+
             self.tokens.expect("]")?;
         }
 
@@ -55,6 +56,7 @@ impl Parser<'_> {
         for setting in self.bracketed_settings()? {
             self.add_setting(&mut options, target, scope, setting);
         }
+
         Ok(options)
     }
 
@@ -90,6 +92,7 @@ impl Parser<'_> {
             if !items.is_empty() {
                 self.tokens.expect(",")?;
             }
+
             items.push(self.single_value(depth)?);
         }
 

@@ -66,6 +66,7 @@ impl<'a> Printer<'a> {
         if std::mem::take(&mut self.has_gap) && !self.text.ends_with("{\n") {
             self.text.push('\n');
         }
+
         self.text.extend([&self.indent, line, "\n"]);
     }
 
@@ -293,6 +294,7 @@ impl<'a> Printer<'a> {
             for field in fields {
                 self.field(field);
             }
+
             self.close("}");
         }
 

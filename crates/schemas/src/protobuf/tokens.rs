@@ -137,6 +137,7 @@ impl<'a> Tokens<'a> {
             name = format!("{name}.{}", self.identifier()?);
             check_length(&name)?;
         }
+
         Ok(name)
     }
 

@@ -21,6 +21,7 @@ pub(super) fn add_flock(file: &File) -> io::Result<()> {
     if rustix::fs::fstatfs(file)?.f_type != rustix::fs::NFS_SUPER_MAGIC {
         rustix::fs::flock(file, FlockOperation::NonBlockingLockExclusive)?;
     }
+
     Ok(())
 }
 

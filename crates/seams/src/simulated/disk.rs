@@ -148,6 +148,7 @@ impl State {
             Some(left) => *left -= 1,
             None => {}
         }
+
         Ok(())
     }
 
@@ -539,6 +540,7 @@ impl Disk for SimulatedDisk {
         for ancestor in path.ancestors() {
             state.directories.insert(ancestor.into());
         }
+
         Ok(())
     }
 

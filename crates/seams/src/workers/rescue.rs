@@ -59,6 +59,7 @@ impl Tasks {
             task.has_run.store(false, Ordering::Relaxed);
             wakers.push(waker.clone());
         }
+
         wakers.into_iter().for_each(Waker::wake);
     }
 

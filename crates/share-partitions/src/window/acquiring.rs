@@ -446,6 +446,7 @@ impl Acquisition<'_> {
         for span in self.window.spans.isolate(batch.clone()) {
             span.batch = Some(batch.clone());
         }
+
         self.acquired.push(AcquiredRecords::new(&taken, 1));
         self.deliver(taken);
     }

@@ -57,6 +57,7 @@ impl Backoff {
         if outcome == Outcome::Available && self.is_on() {
             return RecordState::Paused(now + self.after(delivery_count));
         }
+
         outcome.into()
     }
 }

@@ -89,6 +89,7 @@ impl AbsentBrokers {
         for id in alive.iter().filter(|id| self.since.remove(id).is_some()) {
             say(format!("Broker {id} is up again."));
         }
+
         self.alive = alive;
     }
 

@@ -153,6 +153,7 @@ impl<'a> Run<'a> {
         if self.can_store_journal {
             self.admin.write_journal(Some(&self.journal)).await?;
         }
+
         Ok(())
     }
 

@@ -179,6 +179,7 @@ fn of_metadata(value: &Bytes) -> Result<String, DecodeError> {
         if letter.is_ascii_uppercase() && !name.is_empty() {
             name.push('_');
         }
+
         name.push(letter.to_ascii_uppercase());
     }
 
@@ -210,6 +211,7 @@ pub(super) fn control(record: &Record) -> String {
         if kind == PRODUCER_RESET {
             return Ok(format!("controlType: PRODUCER_RESET({kind})"));
         }
+
         let Some(label) = LABELS.get(usize::from(kind.cast_unsigned())) else {
             return Ok(format!("controlType: UNKNOWN({kind})"));
         };

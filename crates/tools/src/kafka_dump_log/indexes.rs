@@ -82,6 +82,7 @@ impl Index {
                 "Corrupt index found: {path} ends with an incomplete or misplaced entry. Delete it while the broker is shut down."
             )));
         }
+
         Ok(writeln!(out, "{path} passed sanity check.")?)
     }
 }

@@ -71,6 +71,7 @@ impl<'a> Shell<'a> {
             Some(_) => writeln!(out, "cd: {path}: not a directory.")?,
             None => writeln!(out, "cd: {path}: no such directory.")?,
         }
+
         Ok(())
     }
 

@@ -50,6 +50,7 @@ pub(super) async fn reset(options: &Options, admin: &Admin, output: &mut Output<
         if options.has("execute") {
             apply(admin, id, &offsets).await?;
         }
+
         results.insert(id.to_owned(), offsets);
     }
 

@@ -130,6 +130,7 @@ async fn show_plan(
         if next < end {
             cuts.insert(partition.clone(), next);
         }
+
         offsets.insert(partition, next);
     }
 

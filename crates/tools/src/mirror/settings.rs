@@ -77,6 +77,7 @@ pub(super) fn stored(mirror: &MirrorDescription) -> Result<MirrorSettings, Failu
             "This needs DescribeConfigs on the cluster, to read the settings of the mirror.",
         ));
     }
+
     Ok(mirror.settings.clone())
 }
 

@@ -263,7 +263,7 @@ fn verification_names_the_partitions_outside_the_transaction() {
     assert_eq!(verify(fenced), Some(Err(ErrorCode::ProducerFenced)));
 }
 
-/// It must be able to abort, because it has learned nothing of the timeout.
+/// The producer must be able to abort, because it has learned nothing of the timeout.
 #[test]
 fn producer_whose_transaction_took_too_long_aborts_and_continues() {
     let mut machine = Machine::new();

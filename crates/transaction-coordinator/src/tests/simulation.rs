@@ -479,6 +479,7 @@ proptest! {
         for step in &steps {
             world.run_step(step);
         }
+
         world.finish();
         world.check_outcomes();
     }

@@ -160,7 +160,7 @@ enum Usage {
 struct Instance<'a> {
     container: &'a Container,
     host: Host,
-    /// Its root folder, which only exists on its host.
+    /// The container's root folder, which only exists on its host.
     root: PathBuf,
     process: Option<Running>,
 }

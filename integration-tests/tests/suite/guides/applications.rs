@@ -34,6 +34,7 @@ fn in_java() -> Result<Completion> {
     if let Err(missing) = java::check_toolchain(NEEDED_BY) {
         return skip(&missing);
     }
+
     let _permit = JvmPermits::acquire(1);
     follow_language("Java", "any version", |_| Ok(String::new()))
 }
@@ -42,6 +43,7 @@ fn in_python() -> Result<Completion> {
     if let Err(missing) = program("python3", "--version", NEEDED_BY) {
         return skip(&missing);
     }
+
     follow_language("Python", &said("python3", &["--version"])?, |_| {
         Ok(String::new())
     })
@@ -51,6 +53,7 @@ fn in_go() -> Result<Completion> {
     if let Err(missing) = program("go", "version", NEEDED_BY) {
         return skip(&missing);
     }
+
     follow_language("Go", &said("go", &["version"])?, go_caches)
 }
 

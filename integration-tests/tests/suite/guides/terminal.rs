@@ -29,7 +29,7 @@ pub(super) struct Terminal {
     make_run: Option<Running>,
     host: Host,
     _network: Network,
-    /// It has `bin/dohle`, the current commands, and `work`, in which the shell starts.
+    /// The folder with `bin/dohle`, the current commands, and `work`, in which the shell starts.
     home: TempDir,
 }
 

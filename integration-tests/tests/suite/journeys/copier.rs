@@ -27,7 +27,7 @@ struct Copier {
     ledger: Shared,
     producer: ThreadedProducer<Quiet>,
     consumer: BaseConsumer<Quiet>,
-    /// Its partitions, with the offsets that its last committed transaction has stored.
+    /// The copier's partitions, with the offsets that its last committed transaction has stored.
     committed: TopicPartitionList,
 }
 

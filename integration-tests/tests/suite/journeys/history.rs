@@ -17,7 +17,7 @@ use super::{ask, side_by_side};
 pub(super) const OFFSETS: &str = "__consumer_offsets";
 pub(super) const TRANSACTIONS: &str = "__transaction_state";
 
-/// Their names differ in the last digit, so each partition of the offsets gets three.
+/// The names of these groups differ in the last digit, so each partition of the offsets gets three.
 const FORMER_GROUPS: usize = 9;
 /// The records of each group that compaction removes. They take 4 MB in all, so a new coordinator loads for a while.
 const OUTDATED_OFFSETS: usize = 8000;

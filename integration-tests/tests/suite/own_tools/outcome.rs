@@ -10,7 +10,7 @@ pub(super) struct Outcome {
     pub(super) output: Vec<String>,
     /// The first line on standard error that is not a part of a log.
     pub(super) first_error: Option<String>,
-    /// Those that the help on standard error lists.
+    /// The options that the help on standard error lists.
     pub(super) options: BTreeSet<String>,
 }
 

@@ -79,6 +79,7 @@ pub(super) fn trials() -> Vec<Trial> {
                     "{line}: {counted:?} instead of {expected:?}"
                 );
             }
+
             Ok(Completion::Completed)
         },
     )]

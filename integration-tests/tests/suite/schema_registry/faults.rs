@@ -27,7 +27,7 @@ struct Writer {
     name: &'static str,
     api: Api,
     confirmed_count: AtomicUsize,
-    /// Its instance is about to be killed, so a broken connection is no fault.
+    /// The writer's instance is about to be killed, so a broken connection is no fault.
     is_doomed: AtomicBool,
 }
 

@@ -68,7 +68,7 @@ pub(super) fn url_in(line: &str) -> Result<String> {
 /// A process of `dohle dev`.
 pub(super) struct Dev {
     _process: Running,
-    /// It has the data of the node, and takes the files of a test.
+    /// The folder with the data of the node, and the files of a test.
     pub(super) folder: TempDir,
     pub(super) bootstrap: String,
     pub(super) api: Api,

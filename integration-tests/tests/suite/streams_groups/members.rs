@@ -44,6 +44,7 @@ pub(crate) fn act(address: &str, line: &str) -> Result<()> {
         for (member, epoch) in members.iter().zip(&mut epochs) {
             *epoch = heartbeat(address, group, member, *epoch)?;
         }
+
         Ok((*action != "run" || call(&describe)?.concat().contains(" Stable ")).then_some(()))
     };
 

@@ -222,6 +222,7 @@ impl WordCount {
             for (name, instance) in &mut self.instances {
                 ensure!(instance.is_running(), "the instance {name} has failed");
             }
+
             is_done(self)
         };
 

@@ -76,6 +76,7 @@ impl Case for RawRequests {
         if context.cluster.is_some() {
             Topics::of(context).create(context)?;
         }
+
         Ok(Sample::default())
     }
 

@@ -19,7 +19,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(8);
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(40);
 /// With the longer one, a replica that is a round late is far beyond the slack.
 const CHECK_INTERVALS_MS: [&str; 2] = ["1500", "4000"];
-/// These are below each retention with which the archive may begin.
+/// These limits are below each retention with which the archive may begin.
 const RETENTIONS_MS: [&str; 2] = ["1000", "3000"];
 const CHANGES: [(&str, &str, &str); 5] = [
     (TOPIC, "compression.type", "lz4"),

@@ -24,7 +24,7 @@ pub(super) enum FolderKind {
     Passing,
     /// The replica has given these records up, at this time of its clock.
     SetAside { at_ms: i64 },
-    /// It has set aside what may be the last copy: a diverged tail, or any records in the day after a rebuild of the
+    /// The folder may have the last copy: a diverged tail, or any records set aside in the day after a rebuild of the
     /// quorum. These stay for `log.truncated.retention.ms`.
     LastCopy,
 }

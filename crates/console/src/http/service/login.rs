@@ -208,6 +208,7 @@ impl Service {
             if let Some(viewer) = &visit.viewer {
                 self.sessions.end(viewer);
             }
+
             self.set_cookie(&mut response, "", Duration::ZERO);
         }
 

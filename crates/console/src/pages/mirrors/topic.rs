@@ -86,6 +86,7 @@ pub(in crate::pages) fn partitions(
     if !mirrors.is_copy(name) {
         return html! {};
     }
+
     let Some((_, topic)) = mirrors.topic(name) else {
         return html! {};
     };

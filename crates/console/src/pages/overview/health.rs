@@ -242,6 +242,7 @@ fn disk(directory: &LogDirDescription) -> Markup {
     if directory.error.is_some() {
         return ui::badge(Tone::Bad, "Failed");
     }
+
     let Some((free, total)) = directory.usable_bytes.zip(directory.total_bytes) else {
         return ui::absent();
     };

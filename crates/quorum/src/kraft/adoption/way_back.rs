@@ -178,6 +178,7 @@ impl KafkaWatch {
             if found <= reported {
                 continue;
             }
+
             let Some((epoch, leader)) = found else {
                 continue;
             };

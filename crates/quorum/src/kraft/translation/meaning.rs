@@ -102,6 +102,7 @@ impl<'a> Translation<'a> {
                 if image.acls().has_id(acl.id) {
                     self.emit(RemoveAccessControlEntryRecord { id: acl.id }.into())?;
                 }
+
                 self.emit(acl.into())
             }
             // Kafka ignores the removal of what is gone.

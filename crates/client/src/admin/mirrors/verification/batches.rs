@@ -127,6 +127,7 @@ pub(super) fn unpack(batch: &FetchedBatch) -> Result<Vec<Record>, BatchError> {
     if !crc_is_right(&batch.bytes) {
         return Err(BatchError::Record("the checksum is wrong".to_owned()));
     }
+
     records(&batch.bytes)
 }
 
