@@ -86,8 +86,11 @@ pub(super) fn without_numbers(line: &str, ports: &[u16]) -> String {
         let is_number = word.bytes().all(|letter| letter.is_ascii_digit());
         plain += before;
 
+        // The whole part of a measured rate may happen to equal a port.
+        let has_fraction = matches!(after.as_bytes(), [b'.', b'0'..=b'9', ..]);
+
         plain += match word.len() {
-            _ if word.parse().is_ok_and(|port| ports.contains(&port)) => "PORT",
+            _ if !has_fraction && word.parse().is_ok_and(|port| ports.contains(&port)) => "PORT",
             13 if is_number => "TIME",
             // Of a topic, a cluster or a directory.
             22 if word
