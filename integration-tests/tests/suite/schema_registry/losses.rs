@@ -24,6 +24,12 @@ pub(super) fn deleted_topic() -> Result<()> {
         has_topic().ok().filter(|exists| !exists)
     })?;
 
+    // An instance can miss a deletion if the topic is back before its next fetch. The manual warns of that.
+    wait_for("no subjects", PATIENCE, || {
+        let subjects = survivor.api.get("/subjects").ok()?;
+        (subjects == json!([])).then_some(())
+    })?;
+
     let fresh = Instance::start(&broker.bootstrap())?;
     fresh.api.check_refused("second", "/dohle/next-id")?;
     ensure!(fresh.api.get("/dohle/status")?["needs_next_id"] == true);
@@ -33,7 +39,11 @@ pub(super) fn deleted_topic() -> Result<()> {
     );
 
     fresh.api.call("PUT /dohle/next-id", &json!({"id": 100}))?;
-    ensure!(fresh.api.register("second")? == 100 && survivor.api.register("third")? == 101);
+    let ids = [
+        fresh.api.register("second")?,
+        survivor.api.register("third")?,
+    ];
+    ensure!(ids == [100, 101], "the new ids are {ids:?}");
 
     survivor.api.check_id(id, "first")?;
 
