@@ -15,7 +15,7 @@ import java.util.stream.Stream;
 /** The section about Kafka's command-line tools. */
 final class ToolsSection {
     /** Matches a line of the table in {@code kafka_tools.rs}. */
-    private static final Pattern TOOL = Pattern.compile("\\(\"(kafka-[a-z0-9-]+)\", \"([\\w.]+)\"\\)");
+    private static final Pattern TOOL = Pattern.compile("\\(\\s*\"(kafka-[a-z0-9-]+)\",\\s+\"([\\w.]+)\",?\\s*\\)");
     /** The test classes in {@code kafka-tools} that are not named after the main class of their tool. */
     private static final Map<String, String> OTHER_NAMES = Map.of(
         "ConsumerGroupCommand", "^(Delete|Describe|List)ConsumerGroups?Test$"
