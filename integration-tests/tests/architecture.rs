@@ -1,5 +1,5 @@
 //! Checks which crates of the workspace depend on which others, the direction of requests within `broker`, and that
-//! records are removed only by the gates. `docs/architecture.md` shows the same graph, and the gates' reasons.
+//! the manual knows the gates for records. `docs/architecture.md` shows the same graph, and the gates' reasons.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -293,41 +293,6 @@ const BROKER_LAYERS: [(&str, &str); 3] = [
     ("handlers", "dispatch"),
 ];
 
-/// The gates through which records leave a disk or the bucket, with the calls that only they may make.
-const GATES: [(&str, &[&str]); 2] = [
-    (
-        "replication/src/removal",
-        &[
-            ".raise_log_start_offset(",
-            ".raise_start_and_set_aside(",
-            ".delete_old_segments(high",
-            ".remove_old_segments(",
-            ".remove_uploaded_segments(",
-            ".truncate_to(",
-            ".truncate_and_set_aside(",
-            ".set_segments_aside(",
-            "log.restart_at(",
-            "log.restart_after(",
-            "log.replace_with(",
-            "log.replace_segments(",
-            "log.replace_damaged(",
-            ".rename_with_suffix(",
-            ".remove_leftovers(",
-            ".remove_directory_all(",
-        ],
-    ),
-    (
-        "tiering/src/removal",
-        &[
-            ".await?.delete(",
-            "bucket().delete(",
-            "bucket.delete(",
-            "manifest.expire(",
-            "manifest.clear(",
-            "manifest.replace(",
-        ],
-    ),
-];
 /// The crates that can reach the logs or the bucket of a running broker.
 const BEHIND_GATES: [&str; 4] = ["replication", "tiering", "mirroring", "broker"];
 
@@ -582,20 +547,14 @@ fn product_code(name: &str) -> Vec<(String, String)> {
 }
 
 #[test]
-fn only_the_gates_remove_records() {
-    let code: Vec<_> = BEHIND_GATES.into_iter().flat_map(product_code).collect();
-    for (gate, calls) in GATES {
-        let callers = code
-            .iter()
-            .filter(|(_, text)| calls.iter().any(|call| text.contains(call)));
-        let (inside, outside): (Vec<_>, Vec<_>) = callers
-            .map(|(path, _)| path)
-            .partition(|path| path.starts_with(gate));
-        assert!(!inside.is_empty(), "{gate} makes none of its calls");
-        assert!(
-            outside.is_empty(),
-            "{outside:?} must name a reason to {gate}"
-        );
+fn lints_that_guard_the_gates_include_those_of_the_workspace() {
+    let read = |path: &str| fs::read_to_string(package_folder().join("..").join(path)).unwrap();
+    let common = read("clippy.toml");
+    let common = common.trim_end().trim_end_matches(']');
+
+    for name in BEHIND_GATES {
+        let own = read(&format!("crates/{name}/clippy.toml"));
+        assert!(own.contains(common), "{name} lacks lints of the workspace");
     }
 }
 

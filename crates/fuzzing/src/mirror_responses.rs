@@ -2,7 +2,7 @@
 //! epochs may reach the log, and only addresses that can be shown are noted.
 
 use bytes::Bytes;
-use dohle_mirroring::{broker_addresses, inspect_batches};
+use dohle_mirroring::{AcceptableBatches, broker_addresses, inspect_batches};
 use dohle_model::{LeaderEpoch, Offset};
 use dohle_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
 use dohle_protocol::messages::metadata_response::MetadataResponseBroker;
@@ -39,7 +39,11 @@ pub fn run(data: &[u8]) {
 }
 
 fn accept(records: &[u8], mut end: i64) {
-    let (size_bytes, obstacle) = inspect_batches(
+    let AcceptableBatches {
+        size_bytes,
+        obstacle,
+        ..
+    } = inspect_batches(
         records,
         Offset(end),
         Offset(i64::MAX),

@@ -21,7 +21,7 @@ use std::sync::atomic::Ordering;
 
 use dohle_config::TopicConfig;
 use dohle_model::{Offset, ProducerId};
-use dohle_protocol::record_batch::{BatchError, BatchHeader, crc_is_right};
+use dohle_protocol::record_batch::{BatchError, BatchHeader};
 use dohle_protocol::record_filter::{PlainBatch, RetainedRecords};
 
 use crate::compaction::key_offsets::{KeyMemory, KeyOffsets};
@@ -32,8 +32,7 @@ use crate::log_reader::LogReader;
 use crate::partition_log::{PartitionLog, index_bytes, segment_bytes};
 use crate::producers::state::LastBatch;
 use crate::retention::RemovedFiles;
-use crate::segment::batch_walk::BatchWalk;
-use crate::segment::{RELATIVE_MAX, Segment};
+use crate::segment::{DAMAGED_ABORTED, Found, RELATIVE_MAX, Segment, SegmentScan};
 
 /// Why a log was not compacted. Its records are unchanged.
 #[derive(Debug, thiserror::Error)]
@@ -402,6 +401,13 @@ impl Compaction {
         memory: &KeyMemory,
         goes_on: &CheckDone,
     ) -> Result<LatestKeys, CompactionError> {
+        // A damaged entry could make committed records count as aborted. Their marker may be in any later segment.
+        for segment in self.reader.segments.load_full().iter() {
+            if !segment.has_intact_aborted()? {
+                return Err(damaged(segment, segment.base_offset().0, DAMAGED_ABORTED));
+            }
+        }
+
         let bound = self.segments[self.segments.len() - 1].next_offset();
         let mut keys = LatestKeys {
             offsets: KeyOffsets::new(self.start, bound, memory),
@@ -416,8 +422,8 @@ impl Compaction {
         {
             transactions.enter(&self.reader, segment)?;
 
-            let mut walk = segment.walk()?;
-            while let Some(header) = walk.header()? {
+            let mut scan = segment.scan_from(0)?;
+            while let Some(header) = intact_batch(segment, &mut scan)? {
                 if !goes_on(header.size_bytes()) {
                     return Err(CompactionError::Stopped);
                 }
@@ -427,7 +433,7 @@ impl Compaction {
                     || transactions.has_aborted(&header)
                 {
                     keys.end = keys.end.max(Offset(header.last_offset() + 1));
-                    walk.advance(&header);
+                    scan.advance(&header);
                     continue;
                 }
 
@@ -442,7 +448,7 @@ impl Compaction {
                     return if is_stuck { Err(error) } else { Ok(keys) };
                 }
 
-                PlainBatch::new(checked_batch(segment, &mut walk, &header)?)
+                PlainBatch::new(scan.bytes(&header)?)
                     .and_then(|batch| {
                         batch.for_each(|record| {
                             if let Some(key) = record.key
@@ -455,15 +461,7 @@ impl Compaction {
                     .map_err(|error| damaged(&error.to_string()))?;
 
                 keys.end = Offset(header.last_offset() + 1);
-                walk.advance(&header);
-            }
-
-            if walk.position() < segment.size_bytes() {
-                return Err(damaged(
-                    segment,
-                    keys.end.0,
-                    "no batch found where one is expected",
-                ));
+                scan.advance(&header);
             }
 
             keys.end = segment.next_offset();
@@ -542,8 +540,8 @@ impl Compaction {
         for segment in replaced {
             transactions.enter(&self.reader, segment)?;
 
-            let mut walk = segment.walk()?;
-            while let Some(header) = walk.header()? {
+            let mut scan = segment.scan_from(0)?;
+            while let Some(header) = intact_batch(segment, &mut scan)? {
                 let written_bytes = writer.size_bytes() - counted_bytes;
                 counted_bytes += written_bytes;
                 let written_bytes = usize::try_from(written_bytes).unwrap_or(usize::MAX);
@@ -551,7 +549,7 @@ impl Compaction {
                     return Err(CompactionError::Stopped);
                 }
 
-                let batch = checked_batch(segment, &mut walk, &header)?;
+                let batch = scan.bytes(&header)?;
                 let damaged =
                     |error: BatchError| damaged(segment, header.base_offset, &error.to_string());
 
@@ -590,15 +588,7 @@ impl Compaction {
                     RetainedRecords::None => emptied = Some(header),
                 }
 
-                walk.advance(&header);
-            }
-
-            if walk.position() < segment.size_bytes() {
-                return Err(damaged(
-                    segment,
-                    segment.base_offset().0,
-                    "a batch is incomplete",
-                ));
+                scan.advance(&header);
             }
         }
 
@@ -693,14 +683,20 @@ pub(crate) fn remove_cleaned(folder: &Folder, base_offset: Offset) {
     }
 }
 
-/// Reads the current batch of `walk` and verifies its checksum.
-fn checked_batch<'a>(
+/// Returns the header of the current batch, or `None` at the end. A wrong offset would let an old record replace the
+/// latest one of its key.
+fn intact_batch(
     segment: &Segment,
-    walk: &'a mut BatchWalk,
-    header: &BatchHeader,
-) -> Result<&'a [u8], CompactionError> {
-    let batch = walk.batch(header)?.filter(|batch| crc_is_right(batch));
-    batch.ok_or_else(|| damaged(segment, header.base_offset, "the checksum does not match"))
+    scan: &mut SegmentScan,
+) -> Result<Option<BatchHeader>, CompactionError> {
+    match scan.current()? {
+        Found::End => Ok(None),
+        Found::Intact(header) => Ok(Some(header)),
+        Found::Damaged(damage, _) => {
+            let offset = scan.next_offset().min(segment.next_offset().plus(-1));
+            Err(damaged(segment, offset.0, &damage.to_string()))
+        }
+    }
 }
 
 fn damaged(segment: &Segment, offset: i64, reason: &str) -> CompactionError {

@@ -6,11 +6,11 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use dohle_model::{LeaderEpoch, Offset};
-use dohle_protocol::record_batch::{BatchHeader, crc_is_right};
+use dohle_protocol::record_batch::BatchHeader;
 use dohle_protocol::transactions::TransactionMarker;
 use dohle_seams::Fault;
 
-use crate::gaps::batch_headers;
+use crate::judge::{BatchDamage, Verdict, judge_batches};
 use crate::leader_epochs::LeaderEpochs;
 use crate::partition_log::{PartitionLog, segment_bytes};
 use crate::producers::sequence_repair;
@@ -79,20 +79,22 @@ impl PartitionLog {
         }
 
         let mut region = Region::default();
-        let mut next_offset = self.reader.log_end_offset();
-        for header in batch_headers(records) {
-            let batch = &records[region.end..region.end + header.size_bytes()];
+        let offsets = self.reader.log_end_offset()..Offset(i64::MAX);
+        for batch in judge_batches(records, offsets) {
+            let header = batch.header;
             if header.partition_leader_epoch > followed.0 {
                 break;
             }
 
-            let found = Offset(header.base_offset);
-            let checked = if !crc_is_right(batch) || header.last_offset_delta < 0 {
-                Err(FollowError::Corrupt(found))
-            } else if found < next_offset {
-                self.begin_before(&header, next_offset, now_ms)
-            } else {
-                Ok(())
+            let checked = match batch.verdict {
+                Verdict::Intact | Verdict::AfterGap | Verdict::Unconfirmed => Ok(()),
+                Verdict::Damaged(BatchDamage::LoweredOffset) => {
+                    self.begin_before(&header, batch.expected_offset, now_ms)
+                }
+                Verdict::Damaged(BatchDamage::Checksum) => {
+                    Err(FollowError::Corrupt(Offset(header.base_offset)))
+                }
+                Verdict::Damaged(_) => Err(FollowError::Corrupt(batch.expected_offset)),
             };
 
             if let Err(error) = checked {
@@ -104,7 +106,6 @@ impl PartitionLog {
 
             region.end += header.size_bytes();
             region.first_timestamp.get_or_insert(header.max_timestamp);
-            next_offset = Offset(header.last_offset() + 1);
             region.headers.push(header);
         }
 

@@ -54,52 +54,6 @@ pub fn shows_compaction(records: &[u8]) -> bool {
         .any(|header| has_lost_records(&header) || header.delete_horizon_ms().is_some())
 }
 
-/// A fetched batch after a gap whose offset nothing confirms. No checksum covers that field.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DoubtfulBatch {
-    /// The position of the batch in the fetched records, in bytes.
-    pub position: usize,
-    /// The offset that the batch would have without a gap.
-    pub expected_offset: Offset,
-    /// The offset of the batch's last record, according to its header.
-    pub last_offset: Offset,
-    /// Whether the next batch begins at or before that offset, so that one of the two is damaged. Otherwise, it is the
-    /// last batch.
-    pub is_contradicted: bool,
-}
-
-/// Returns the first batch that begins after a gap, and is not followed by one with a later offset.
-#[must_use]
-pub fn find_doubtful_batch(records: &[u8], fetch_offset: Offset) -> Option<DoubtfulBatch> {
-    let mut doubtful: Option<DoubtfulBatch> = None;
-    let mut position = 0;
-    let mut expected_offset = fetch_offset;
-    for header in batch_headers(records) {
-        if let Some(previous) = doubtful
-            && header.base_offset <= previous.last_offset.0
-        {
-            return Some(DoubtfulBatch {
-                is_contradicted: true,
-                ..previous
-            });
-        }
-
-        let last_offset = Offset(header.last_offset());
-        let is_after_gap = header.base_offset > expected_offset.0;
-        doubtful = is_after_gap.then_some(DoubtfulBatch {
-            position,
-            expected_offset,
-            last_offset,
-            is_contradicted: false,
-        });
-
-        position += header.size_bytes();
-        expected_offset = Offset(last_offset.0.saturating_add(1));
-    }
-
-    doubtful
-}
-
 /// A recovered segment that ends with a valid batch, but before the next segment begins.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct GapAfterSegment {

@@ -13,6 +13,10 @@
 //! [`PartitionLog::on_flushed`] then advances the recovery point. After a crash, [`PartitionLog::open`] verifies the
 //! batches from that point on.
 //!
+//! # Damage
+//! One judge gives each stored or fetched batch its [`Verdict`], from its checksum and its neighbours. Whatever reads
+//! batches in order to delete, replace or copy records asks it first.
+//!
 //! # Work that takes long
 //! A flush, a [`Compaction`], a [`SegmentCheck`], a [`SegmentRepair`] and a [`LogCopy`] to another directory all have
 //! three steps. The owner plans the work under the log's lock, the work runs without that lock, and the owner applies
@@ -38,6 +42,7 @@ mod flush;
 mod folder;
 mod following;
 mod gaps;
+mod judge;
 mod leader_epochs;
 mod log_reader;
 mod open_options;
@@ -57,7 +62,7 @@ pub use append::LogAppendInfo;
 pub use compaction::key_offsets::KeyMemory;
 pub use compaction::transactions::CompactedTransactions;
 pub use compaction::{CheckDone, CompactedSegment, Compaction, CompactionError, LatestKeys};
-pub use damage::check::{IntactRecords, SegmentCheck};
+pub use damage::check::{IntactRecords, SegmentCheck, UnopenedSegment};
 pub use damage::derived_files::RebuiltFiles;
 pub use damage::last_batch::UnconfirmedBatch;
 pub use damage::repair::{DamagedSegment, RepairPlan, RepairStep, RepairedSegment, SegmentRepair};
@@ -73,7 +78,8 @@ pub use directory::strays::{SegmentFiles, StrayPartition};
 pub use error::{AppendError, LogError, ReadError};
 pub use flush::{FlushResult, FlushWork};
 pub use following::FollowError;
-pub use gaps::{DoubtfulBatch, batch_headers, find_doubtful_batch, has_gap, shows_compaction};
+pub use gaps::{batch_headers, has_gap, shows_compaction};
+pub use judge::{BatchDamage, JudgedBatch, Verdict, judge_batches, judge_headers};
 pub use log_reader::{BatchQuery, ListedBatch, LogReader, LogSlice};
 pub use open_options::OpenOptions;
 pub use partition_log::PartitionLog;
@@ -87,7 +93,7 @@ pub use remote::{
     SegmentEnd, SegmentPart,
 };
 pub use replacement::ReplacementFolder;
-pub use retention::{Expiry, RemovedFiles};
+pub use retention::{AgeCheck, Expiry, RemovedFiles};
 pub use segment::open_files::OpenFiles;
 pub use segment::transaction_index::AbortedTransaction;
 pub use set_aside::folders::{SetAsideCause, SetAsideFolder, SetAsideOutcome, SetAsideWriter};

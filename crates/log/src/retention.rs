@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 use dohle_model::Offset;
 use dohle_seams::Fault;
 
+use crate::damage::KnownDamage;
 use crate::partition_log::PartitionLog;
 use crate::remote::write_start;
 use crate::segment::Segment;
@@ -39,7 +40,7 @@ struct Limits {
     age: Option<AgeLimit>,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 struct AgeLimit {
     age_ms: i64,
     now_ms: i64,
@@ -47,43 +48,89 @@ struct AgeLimit {
     is_local: bool,
 }
 
-/// How the records of a segment compare with the limit of their age.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Age {
-    Retained,
-    Expired,
+impl AgeLimit {
+    fn is_exceeded_by(self, time_ms: i64) -> bool {
+        self.age_ms >= 0 && self.now_ms.saturating_sub(time_ms) > self.age_ms
+    }
+
+    /// Whether a segment has expired according to its largest timestamp, which may not be verified yet.
+    fn seems_exceeded_by(self, segment: &Segment) -> io::Result<bool> {
+        if self.age_ms < 0 {
+            return Ok(false);
+        }
+
+        let is_from_future = segment.max_timestamp().0 > self.now_ms;
+        let time_ms = if self.is_local && is_from_future {
+            segment.modified_ms()?
+        } else {
+            segment.newest_ms()?
+        };
+
+        Ok(self.is_exceeded_by(time_ms))
+    }
+
+    /// Whether all records of a segment are known to have expired. Blocks.
+    fn has_expired(self, segment: &Segment) -> io::Result<bool> {
+        if !self.seems_exceeded_by(segment)? {
+            return Ok(false);
+        }
+
+        // The records of a local segment that goes too early are still in the bucket.
+        if !self.is_local {
+            segment.verify_time()?;
+        }
+
+        self.seems_exceeded_by(segment)
+    }
 }
 
 impl Limits {
-    fn age_of(self, segment: &Segment) -> io::Result<Age> {
-        let Some(AgeLimit {
-            age_ms,
-            now_ms,
-            is_local,
-        }) = self.age.filter(|limit| limit.age_ms >= 0)
-        else {
-            return Ok(Age::Retained);
+    /// Whether a segment is too old. One that cannot be read is not. Blocks.
+    fn has_expired(self, segment: &Segment) -> io::Result<bool> {
+        match self.age.map(|limit| limit.has_expired(segment)) {
+            Some(Ok(has_expired)) => Ok(has_expired),
+            Some(Err(error)) if Fault::of(&error) == Fault::Shortage => Err(error),
+            Some(Err(_)) | None => Ok(false),
+        }
+    }
+
+    /// Whether the known records of a segment with a hole let it go together with a later one that has expired.
+    fn may_expire_with_later(self, segment: &Segment) -> bool {
+        let (timestamp, _) = segment.max_timestamp();
+        self.age
+            .is_none_or(|limit| limit.is_local || limit.is_exceeded_by(timestamp))
+    }
+}
+
+/// The verification of the age of the oldest segments, which seem to have expired. A removal verifies them, too, but
+/// this needs no lock, so appends do not wait for it.
+#[derive(Debug)]
+pub struct AgeCheck {
+    segments: Arc<Vec<Arc<Segment>>>,
+    damage: KnownDamage,
+    limit: AgeLimit,
+}
+
+impl AgeCheck {
+    /// Returns the base offset of the segment that stops retention because it cannot be read, if there is one. Blocks.
+    #[must_use]
+    pub fn run(self) -> Option<Offset> {
+        let has_no_hole = |segment: &&Arc<Segment>| {
+            let offsets = segment.base_offset()..segment.next_offset();
+            segment.size_bytes() > 0 && !self.damage.has_hole_in(&offsets)
         };
 
-        let age_at = |time_ms: i64| {
-            if now_ms.saturating_sub(time_ms) > age_ms {
-                Age::Expired
-            } else {
-                Age::Retained
+        for segment in self.segments.iter().filter(has_no_hole) {
+            match self.limit.has_expired(segment) {
+                Ok(true) => {}
+                Err(error) if Fault::of(&error) != Fault::Shortage => {
+                    return Some(segment.base_offset());
+                }
+                Ok(false) | Err(_) => break,
             }
-        };
-
-        let is_from_future = segment.max_timestamp().0 > now_ms;
-        if is_local && is_from_future {
-            return Ok(age_at(segment.modified_ms()?));
-        }
-        if age_at(segment.newest_ms()?) == Age::Retained {
-            return Ok(Age::Retained);
         }
 
-        // That time may come from an index, which no checksum protects.
-        segment.confirm_max_timestamp()?;
-        Ok(age_at(segment.newest_ms()?))
+        None
     }
 }
 
@@ -156,6 +203,16 @@ impl PartitionLog {
         }
 
         self.remove_oldest(count, writer.map(|writer| (writer, former_start)))
+    }
+
+    /// Prepares the verification of the segments that may have expired by their age. `None` if none can expire so.
+    #[must_use]
+    pub fn age_check(&self, expiry: Expiry) -> Option<AgeCheck> {
+        Some(AgeCheck {
+            limit: self.retention_limits(expiry).age?,
+            segments: self.reader.segments.load_full(),
+            damage: self.reader.known_damage(),
+        })
     }
 
     fn retention_limits(&self, expiry: Expiry) -> Limits {
@@ -325,12 +382,16 @@ impl PartitionLog {
             let is_before_start = !is_active && segment.next_offset() <= log_start_offset;
             let is_beyond_size = limits.size_bytes.is_some_and(|max| total_bytes >= max);
             if !is_before_start && !is_beyond_size {
-                // The age of records in a hole is unknown, so their segment expires with the next one.
+                // The age of records in a hole is unknown, so their segment expires only with a later one.
                 let offsets = segment.base_offset()..segment.next_offset();
                 if !is_active && damage.has_hole_in(&offsets) {
-                    continue;
+                    if limits.may_expire_with_later(segment) {
+                        continue;
+                    }
+                    break;
                 }
-                if limits.age_of(segment)? == Age::Retained {
+
+                if !limits.has_expired(segment)? {
                     break;
                 }
             }

@@ -6,6 +6,7 @@
 pub(crate) mod batch_walk;
 pub(crate) mod index;
 mod lookup;
+mod newest_time;
 pub(crate) mod open_files;
 mod recovery;
 mod scan;
@@ -23,8 +24,9 @@ use dohle_protocol::record_batch::BatchHeader;
 use dohle_seams::{DiskFile, Fault, OpenMode};
 use parking_lot::RwLock;
 
+use self::newest_time::IndexedTime;
 pub(crate) use self::recovery::RecoveryResult;
-pub(crate) use self::scan::{CorruptRange, ExpectedEpochs, SegmentScan};
+pub(crate) use self::scan::{CorruptRange, Found, SegmentScan, damage_error, epochs_around};
 use crate::folder::{COMPACTED_SUFFIXES, FileRole, Folder};
 use crate::segment::index::SegmentIndex;
 use crate::segment::transaction_index::{AbortedTransaction, TransactionIndex};
@@ -41,6 +43,8 @@ const RESERVED_FROM_BYTES: u64 = 8 * 1024 * 1024;
 const RESERVED_SHARE: u64 = 8;
 /// The maximum space reserved at a time.
 const RESERVED_BYTES_MAX: u64 = 16 * 1024 * 1024;
+/// The problem of a segment whose `.txnindex` does not match its checksum.
+pub(crate) const DAMAGED_ABORTED: &str = "the index of aborted transactions is damaged";
 /// An owner that keeps a segment locked for longer probably waits for the disk.
 const LOCK_PATIENCE: Duration = Duration::from_millis(1);
 
@@ -94,6 +98,10 @@ struct Inner {
     bytes_since_index_entry: usize,
     /// The largest timestamp, and the last offset of its batch.
     max_timestamp: (i64, Offset),
+    /// What the largest timestamp rests on, until the batches have confirmed it.
+    unverified_time: Option<IndexedTime>,
+    /// Whether the last check could not open the `.log` file.
+    was_unopenable: bool,
     /// The largest timestamp of the first batch.
     first_timestamp: Option<i64>,
     /// The index of aborted transactions; `None` if it has to be rebuilt from the batches.
@@ -170,6 +178,8 @@ impl Segment {
                 tail: VecDeque::new(),
                 bytes_since_index_entry: 0,
                 max_timestamp: (-1, base_offset),
+                unverified_time: None,
+                was_unopenable: false,
                 first_timestamp: None,
                 transactions: Some(TransactionIndex::default()),
                 corrupt: None,
@@ -253,12 +263,8 @@ impl Segment {
 
     /// Returns the time of the last append.
     pub(crate) fn modified_ms(&self) -> io::Result<i64> {
-        // There is no reason to keep a segment whose file is missing.
-        Ok(self
-            .folder
-            .disk
-            .facts(&self.path("log"))?
-            .map_or(0, |facts| facts.modified_ms))
+        let facts = self.folder.disk.facts(&self.path("log"))?;
+        Ok(facts.ok_or(io::ErrorKind::NotFound)?.modified_ms)
     }
 
     /// Reads the producer snapshot at the base offset. `NotFound` means that the folder has none.
@@ -569,6 +575,15 @@ impl Segment {
         })
     }
 
+    /// Fails unless [`Self::has_intact_aborted`], for those who delete or copy by that index. Blocks.
+    pub(crate) fn verify_aborted(&self) -> io::Result<()> {
+        if self.has_intact_aborted()? {
+            Ok(())
+        } else {
+            Err(invalid_batch(DAMAGED_ABORTED))
+        }
+    }
+
     /// Replaces the index of aborted transactions durably. Blocks.
     pub(crate) fn replace_aborted(&self, aborted: &[AbortedTransaction]) -> io::Result<()> {
         let mut inner = self.inner.write();
@@ -593,6 +608,15 @@ impl Segment {
 
     pub(crate) fn set_corrupt_ranges(&self, corrupt: &[CorruptRange]) {
         self.inner.write().corrupt = (!corrupt.is_empty()).then(|| corrupt.into());
+    }
+
+    /// Whether the last check could not open the `.log` file, so that all its bytes count as corrupt.
+    pub(crate) fn was_unopenable(&self) -> bool {
+        self.inner.read().was_unopenable
+    }
+
+    pub(crate) fn set_unopenable(&self, was_unopenable: bool) {
+        self.inner.write().was_unopenable = was_unopenable;
     }
 
     /// Adds aborted transactions whose markers are in this segment, in the order of these markers.

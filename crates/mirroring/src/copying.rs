@@ -27,7 +27,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-pub use self::checks::{BatchObstacle, inspect_batches};
+pub use self::checks::{AcceptableBatches, BatchObstacle, inspect_batches};
 pub use self::progress::PartitionStatus;
 use self::progress::Progress;
 use crate::destination::Destination;

@@ -42,7 +42,8 @@ mod source;
 
 pub use check::{CheckOptions, check_mirror};
 pub use copying::{
-    BatchObstacle, PartitionStatus, RecordCopier, RecordCopierOptions, inspect_batches,
+    AcceptableBatches, BatchObstacle, PartitionStatus, RecordCopier, RecordCopierOptions,
+    inspect_batches,
 };
 pub use destination::{CopyFence, Destination, DestinationError};
 pub use manager::{MirrorManager, MirrorManagerOptions};

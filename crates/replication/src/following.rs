@@ -15,8 +15,8 @@ use dohle_model::{BrokerId, LeaderEpoch, Offset};
 use tokio::time::Instant;
 
 use crate::following::resync::{DeleteRetention, FetchRound, GapLease, Resync};
+use crate::partition::Partition;
 use crate::partition::locked_log::LockedLog;
-use crate::partition::{Partition, Role};
 use crate::removal::{Removal, RemovalError};
 use crate::traffic::TopicCount;
 
@@ -161,9 +161,7 @@ impl Partition {
     /// The position of this replica, or `None` if it is not a follower.
     pub(crate) fn follower_position(&self) -> Option<FollowerPosition> {
         let (followed, resync, compares_last_batch) = self
-            .role
-            .read()
-            .follower()
+            .follower_state()
             .map(|it| (it.followed, it.resync.clone(), it.compares_last_batch))?;
 
         // Once tiering is off, the leader must not send consumers here for what was in the bucket.
@@ -211,11 +209,7 @@ impl Partition {
     ) -> Result<T, FollowingError> {
         let mut log = self.lock_log();
         // The log's lock keeps this replica from leading or following another leader until `act` has finished.
-        let followed_epoch = self
-            .role
-            .read()
-            .follower()
-            .map(|follower| follower.followed.leader_epoch);
+        let followed_epoch = self.followed().map(|it| it.leader_epoch);
         if followed_epoch != Some(leader_epoch) {
             return Err(FollowingError::Overtaken);
         }
@@ -412,7 +406,7 @@ impl Partition {
             && reader.log_start_offset() == reader.log_end_offset()
             // The start of a tiered log follows the bucket.
             && !reader.was_tiered()
-            && self.role.read().follower().is_some_and(|follower| !follower.followed.was_in_sync)
+            && self.followed().is_some_and(|it| !it.was_in_sync)
     }
 
     /// Refuses the first response of a leader if this log has an uncomparable end, or segments below the leader's
@@ -424,16 +418,14 @@ impl Partition {
         leader_start: Offset,
     ) -> Result<(), FollowingError> {
         let is_checked = self
-            .role
-            .read()
-            .follower()
+            .follower_state()
             .is_none_or(|follower| follower.is_start_checked);
         if is_checked {
             return Ok(());
         }
 
-        if let Role::Follower(follower) = &mut *self.role.write() {
-            if self.has_uncomparable_end(follower, leader_start) {
+        if let Some(mut follower) = self.follower_state_mut() {
+            if self.has_uncomparable_end(&follower, leader_start) {
                 return Err(FollowingError::UncomparableEnd);
             }
 
@@ -461,8 +453,7 @@ impl Partition {
         let is_empty = reader.local_log_start_offset() == end
             && (!has_open_transaction || reader.has_remote_records());
 
-        let mut role = self.role.write();
-        let Role::Follower(follower) = &mut *role else {
+        let Some(mut follower) = self.follower_state_mut() else {
             return !has_gap;
         };
 
@@ -492,7 +483,7 @@ impl Partition {
 
     /// Warns once in a leader epoch, because a topic that was once compacted may have many gaps.
     fn warn_of_unexplained_gap(&self) {
-        let Role::Follower(follower) = &mut *self.role.write() else {
+        let Some(mut follower) = self.follower_state_mut() else {
             return;
         };
 
@@ -531,7 +522,7 @@ impl Partition {
     }
 
     fn set_compares_last_batch(&self, compares: bool) {
-        if let Role::Follower(follower) = &mut *self.role.write() {
+        if let Some(mut follower) = self.follower_state_mut() {
             follower.compares_last_batch = compares;
         }
     }
@@ -592,11 +583,7 @@ impl Partition {
             // If nothing remains, the divergence may begin among the records that this log has deleted. Its start and
             // its open transactions would then be those of another history. But only committed records are deleted,
             // and the leader of an in-sync replica has all of them.
-            let was_in_sync = self
-                .role
-                .read()
-                .follower()
-                .is_some_and(|follower| follower.followed.was_in_sync);
+            let was_in_sync = self.followed().is_some_and(|it| it.was_in_sync);
             let shares_committed = was_in_sync && common_end >= self.high_watermark();
             let may_diverge_earlier = common_end <= reader.log_start_offset() && !shares_committed;
             if may_diverge_earlier {
@@ -611,10 +598,8 @@ impl Partition {
         let after = self.reader().log_end_offset();
         let has_only_deleted_records = Offset(0) < after && after < before && after <= leader_start;
         let is_uncomparable = self
-            .role
-            .read()
-            .follower()
-            .is_some_and(|it| self.has_uncomparable_end(it, leader_start));
+            .follower_state()
+            .is_some_and(|it| self.has_uncomparable_end(&it, leader_start));
         if has_only_deleted_records || is_uncomparable {
             self.restart_as_follower(leader_epoch, leader_start)?;
         }

@@ -30,6 +30,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::timeout;
 
 use crate::directories::current_directory::position_of;
+use crate::directories::reported_directories::compares_logs;
 use crate::hosting::log_opening::Placement;
 use crate::leading::record_source::{MirrorLeadership, RecordSource};
 use crate::partition::{CloseReason, Partition};
@@ -81,6 +82,8 @@ enum Phase {
 struct Change {
     /// Whether a missing log is expected.
     is_new: bool,
+    /// The topic in which this broker has seen the creation of the partition.
+    created_in: Option<TopicId>,
     /// A replica that is no longer wanted. Its folder is renamed for its deletion before anything else happens.
     leaving: Option<Arc<Partition>>,
     /// The last state that was reached, or that could not be reached.
@@ -97,6 +100,7 @@ struct Change {
 struct AffectedPartition {
     topic_partition: TopicPartition,
     is_new: bool,
+    created_in: Option<TopicId>,
     leaving: Option<Arc<Partition>>,
 }
 
@@ -161,6 +165,7 @@ impl ReplicaManager {
                 placed.push(AffectedPartition {
                     topic_partition,
                     is_new: false,
+                    created_in: None,
                     leaving: None,
                 });
             }
@@ -262,6 +267,7 @@ impl ReplicaManager {
                 let affected = AffectedPartition {
                     topic_partition,
                     is_new: !known.is_some_and(is_placed),
+                    created_in: known.is_none().then_some(id),
                     leaving: None,
                 };
 
@@ -283,6 +289,7 @@ impl ReplicaManager {
                 now.push(AffectedPartition {
                     topic_partition,
                     is_new: false,
+                    created_in: None,
                     leaving: None,
                 });
             }
@@ -293,6 +300,7 @@ impl ReplicaManager {
         let leaving = gone.into_iter().map(|partition| AffectedPartition {
             topic_partition: partition.topic_partition().clone(),
             is_new: false,
+            created_in: None,
             leaving: Some(partition),
         });
         self.follow_for_a_while(leaving.chain(now).collect()).await;
@@ -472,6 +480,7 @@ impl ReplicaManager {
             let AffectedPartition {
                 topic_partition,
                 is_new,
+                created_in,
                 leaving,
             } = partition;
             let change = state
@@ -485,6 +494,8 @@ impl ReplicaManager {
                         ..Change::default()
                     }
                 });
+
+            change.created_in = created_in.or(change.created_in);
 
             if leaving.is_some() {
                 assert!(change.leaving.is_none(), "a partition is hosted once");
@@ -606,6 +617,7 @@ impl ReplicaManager {
 
         Some(Placement {
             is_new: false,
+            is_just_created: false,
             topic_partition: wanted.clone(),
             topic: Arc::clone(topic),
             config: Arc::clone(config),
@@ -613,6 +625,7 @@ impl ReplicaManager {
             leader_retains_deletes: leader
                 .is_some_and(|leader| leader.features.contains_key(RETAINS_DELETES.0)),
             has_elr: image.feature_level(ELIGIBLE_LEADER_REPLICAS).is_some(),
+            compares_logs: compares_logs(image),
             awaited_founding: image
                 .awaits_first_election(partition)
                 .then(|| image.founding())
@@ -701,9 +714,11 @@ fn next_step(
         return Some(Step::Remove(partition));
     }
 
+    let wanted = wanted?;
     let wanted = Placement {
         is_new: change.is_new,
-        ..wanted?
+        is_just_created: change.created_in == Some(wanted.topic.id),
+        ..wanted
     };
     if let Some(done) = &change.done
         && done.is_same_state(&wanted)

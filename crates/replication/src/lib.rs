@@ -23,6 +23,11 @@
 //! reason never permits takes the partition offline with all its files. What is set aside stays in a folder beside the
 //! partition's, until its [`SetAsideRetention`] ends, live records need the room, or its topic no longer keeps it.
 //!
+//! # Completeness
+//! After a crash, a lost disk or an interrupted restore, a log may lack committed records. One table says what the
+//! replica does then: [`Partition::completeness`] names the state of its log, and [`conduct`] decides whether it goes
+//! on, reports a loss, or waits.
+//!
 //! # Repair
 //! Checks read the segments in the background, and at once after a failed read. A replica gets its damaged records back
 //! from the other replicas or from the bucket; a compacted log is copied as a whole. What none of them has is named in
@@ -31,12 +36,13 @@
 //! # What the crate does not do
 //! It opens no socket and handles no client's request: the broker does both. It reaches neither the bucket nor the
 //! source of a mirror: the crates `tiering` and `mirroring` decide when, and call the partition. Outside the gate, no
-//! module may call the methods of a log that remove records.
+//! module may call the methods of a log that remove records, which `clippy.toml` enforces.
 //!
 //! # Modules
 //! | Module | Job |
 //! | --- | --- |
-//! | `partition` | one replica: its role, its offsets and its flushes |
+//! | `completeness` | pure: the state of a log that may lack records, and what its replica does |
+//! | `partition` | one replica: its role, its offsets and its flushes. Only this module has the log and the role |
 //! | `leading`, `following` | appends, commits and the ISR; the fetchers, truncation and resyncs |
 //! | `removal`, `repair` | the gate, compaction and what is set aside; checks and repairs |
 //! | `replica_manager`, `hosting`, `maintenance` | all partitions; how they follow the metadata; the periodic jobs |
@@ -44,6 +50,7 @@
 //! | `clocks`, `traffic`, `peers` | the comparison of the brokers' clocks; counts and throttles; requests to others |
 
 mod clocks;
+mod completeness;
 mod directories;
 mod following;
 mod hosting;
@@ -56,6 +63,7 @@ mod repair;
 mod replica_manager;
 mod traffic;
 
+pub use completeness::{Completeness, Conduct, Situation, Wait, conduct};
 pub use directories::directory_description::{
     DescribeDirectoryError, DirectoryContent, DirectoryDescription, DirectoryError,
     ReplicaDescription,
@@ -100,4 +108,5 @@ pub use traffic::traffic_history::ClientTraffic;
 pub use traffic::{TopicCount, TopicTraffic, TrafficTotals};
 
 #[cfg(test)]
+#[expect(clippy::disallowed_methods, reason = "tests shape and damage logs")]
 mod tests;

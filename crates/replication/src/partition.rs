@@ -1,13 +1,13 @@
 //! One partition hosted by this broker: its log, its role, the offsets that may be read, and the waiting requests.
 //!
-//! A *leadership* is the time over which this broker leads without interruption, even if the controller raises the
-//! leader epoch meanwhile. Each waiting request belongs to one leadership and ends with it: the records that it refers
-//! to may be replaced as soon as this broker follows another one. [`Partition::change_role`] is the only place where
-//! the role changes.
+//! The log and the role are private to this module. Others lock the log ([`Partition::lock_log`]), and see only the
+//! state of the role that they work for (`role`). Other crates get named operations (`tiering`, `restoring`,
+//! `mirroring`).
 //!
 //! Other modules describe how appends reach the log (`appending`), when they are on disk (`flushing`), when they are
 //! committed (`committing`), who owns the offsets (`offsets`), and how records leave the log again (`removal`).
 
+pub(crate) mod evidence;
 pub(crate) mod fetch_waiters;
 pub(crate) mod flushing;
 pub(crate) mod locked_log;
@@ -16,6 +16,7 @@ pub(crate) mod mirroring;
 pub(crate) mod next_record;
 pub(crate) mod offsets;
 pub(crate) mod restoring;
+pub(crate) mod role;
 pub(crate) mod tiering;
 
 use std::fmt::Display;
@@ -34,19 +35,19 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::record_batch::BatchHeader;
 use dohle_protocol::transactions::TransactionCheck;
 use dohle_seams::{Environment, Fault, with_path};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 
+use self::evidence::OpeningEvidence;
 use self::locked_log::LockedLog;
 use self::offsets::PartitionOffsets;
+use self::role::Role;
 use crate::directories::current_directory::{self, ChosenDirectory, Directories};
 use crate::directories::hosted_directory::HostedDirectory;
 use crate::following::fetch_session::PartitionKey;
 use crate::following::replica_fetcher::LogChanges;
-use crate::following::{FollowedLeader, FollowerState};
 use crate::leading::append_completion::ProduceError;
-use crate::leading::append_queue::{AbortedAppends, AppendQueue};
+use crate::leading::append_queue::AppendQueue;
 use crate::leading::leader_state::LeaderState;
-use crate::leading::record_source::RecordSource;
 use crate::partition::fetch_waiters::{FetchWaiter, FetchWaiters};
 use crate::partition::flushing::Flushes;
 use crate::traffic::TopicTraffic;
@@ -114,42 +115,6 @@ pub(crate) enum CloseReason {
     Stopped,
 }
 
-/// The role of this broker for a partition that it hosts.
-#[derive(Debug)]
-pub(crate) enum Role {
-    /// Neither leader nor follower: the partition has no leader or is closed, or its metadata has not been applied yet.
-    Idle,
-    /// Accepts appends, and determines which records are committed.
-    Leader(LeaderState),
-    /// Replicates the log of another broker.
-    Follower(FollowerState),
-    /// Is elected with a log that may be behind, and leads once the bucket has shown where the partition ends.
-    Restoring(Box<LeaderState>),
-}
-
-impl Role {
-    pub(crate) fn leader(&self) -> Option<&LeaderState> {
-        match self {
-            Self::Leader(state) => Some(state),
-            Self::Idle | Self::Restoring(_) | Self::Follower(_) => None,
-        }
-    }
-
-    pub(crate) fn follower(&self) -> Option<&FollowerState> {
-        match self {
-            Self::Follower(state) => Some(state),
-            Self::Idle | Self::Restoring(_) | Self::Leader(_) => None,
-        }
-    }
-
-    pub(crate) fn leader_mut(&mut self) -> Option<&mut LeaderState> {
-        match self {
-            Self::Leader(state) => Some(state),
-            Self::Idle | Self::Restoring(_) | Self::Follower(_) => None,
-        }
-    }
-}
-
 /// One partition hosted by this broker.
 pub struct Partition {
     pub(crate) this: Weak<Self>,
@@ -162,7 +127,7 @@ pub struct Partition {
     pub(crate) offsets: PartitionOffsets,
     traffic: Arc<TopicTraffic>,
     /// The log. Use [`Self::lock_log`] to wait for this lock.
-    pub(crate) log: Mutex<PartitionLog>,
+    log: Mutex<PartitionLog>,
     pub(crate) appends: AppendQueue,
     /// Whether a pool is about to write the queued appends.
     pub(crate) is_drain_queued: AtomicBool,
@@ -172,13 +137,13 @@ pub struct Partition {
     pub(crate) flushes: Flushes,
     /// A lock that is held while files are synced or a resync writes them, only by threads that may block.
     pub(crate) flushing: Mutex<()>,
-    pub(crate) role: RwLock<Role>,
+    role: RwLock<Role>,
     /// Whether the leader has committed records that this follower lacks, according to its last response.
     pub(crate) lags: AtomicBool,
     /// Whether the partition has no other replica.
     pub(crate) is_sole_replica: AtomicBool,
-    /// Whether this replica has led or followed since its log was opened.
-    has_had_role: AtomicBool,
+    /// What the opening of the log has shown, until the replica leads or follows.
+    opening: ArcSwapOption<OpeningEvidence>,
     fetch_waiters: FetchWaiters,
     closed: ArcSwapOption<CloseReason>,
 }
@@ -234,7 +199,7 @@ impl Partition {
             role: RwLock::new(Role::Idle),
             lags: AtomicBool::new(true),
             is_sole_replica: AtomicBool::new(false),
-            has_had_role: AtomicBool::new(false),
+            opening: ArcSwapOption::empty(),
             fetch_waiters: FetchWaiters::default(),
             closed: ArcSwapOption::empty(),
         })
@@ -399,161 +364,6 @@ impl Partition {
             Some(CloseReason::Offline(reason)) => ProduceError::Storage(Arc::clone(reason)),
             Some(CloseReason::Stopped) | None => ProduceError::NotLeader,
         }
-    }
-
-    /// Starts leading in the epoch of `state`. Except in a mirror, the epoch is recorded in the epoch file even before
-    /// any data is appended. A closed partition stays closed.
-    pub fn become_leader(&self, mut state: LeaderState) {
-        if self.is_closed() {
-            // A disk that hangs may keep the log locked for ever.
-            return;
-        }
-
-        let dismissed = {
-            let mut log = self.lock_log();
-            let next = if self.must_restore(&state) {
-                Role::Restoring(Box::new(state))
-            } else {
-                let _operation = self.directory().operation();
-                self.begin_epoch(&mut log, &mut state);
-                Role::Leader(state)
-            };
-
-            let mut role = self.role.write();
-            if self.is_closed() {
-                return;
-            }
-
-            self.change_role(&mut role, next)
-        };
-
-        self.on_role_changed(dismissed);
-        self.advance_high_watermark();
-    }
-
-    /// Prepares the log for a leader. Writes to the disk, so the role must not be locked: everything asks for it.
-    pub(crate) fn begin_epoch(&self, log: &mut LockedLog<'_>, state: &mut LeaderState) {
-        self.has_had_role.store(true, Ordering::Relaxed);
-
-        // The other replicas take the last batch as it is.
-        self.take_unconfirmed_batch();
-        self.begin_mirror_epoch(log, state);
-
-        // A mirror copies the same records again.
-        let noted = if state.source == RecordSource::Mirror {
-            log.forget_lost_end()
-        } else {
-            log.reuse_lost_end()
-        };
-        if let Err(error) = noted {
-            self.directory().fail(&error);
-        }
-
-        let end = self.reader().log_end_offset();
-        state.begin_at(end);
-
-        if state.source != RecordSource::Mirror {
-            log.assign_leader_epoch(state.leader_epoch(), end);
-        }
-
-        self.reader().confirm();
-    }
-
-    /// Starts following another broker. If this broker was the leader, notifies everything that waits on the partition.
-    pub fn follow(&self, following: FollowedLeader) {
-        if self.is_closed() {
-            // A disk that hangs may keep the log locked for ever.
-            return;
-        }
-
-        let dismissed = {
-            // Under the log's lock, so that no append as leader is still running when the role changes.
-            let mut log = self.lock_log();
-
-            // The leader has what is missing.
-            if let Err(error) = log.end_restoring() {
-                self.fail(&error);
-            }
-
-            let mut role = self.role.write();
-            if self.is_closed() {
-                return;
-            }
-
-            if following.leader_epoch.0 == 0 && following.was_in_sync {
-                self.reader().confirm();
-            }
-
-            self.has_had_role.store(true, Ordering::Relaxed);
-            self.lags.store(true, Ordering::Relaxed);
-            self.change_role(&mut role, Role::Follower(FollowerState::new(following)))
-        };
-
-        self.on_role_changed(dismissed);
-        self.give_up_unconfirmed_batch(following);
-    }
-
-    /// Stops leading or following. If this broker was the leader, notifies everything that waits on the partition.
-    pub fn resign(&self) {
-        let dismissed = self.change_role(&mut self.role.write(), Role::Idle);
-        self.on_role_changed(dismissed);
-    }
-
-    /// Stops serving requests, and notifies everything that waits on the partition. Only the first reason is kept.
-    pub(crate) fn close(&self, reason: CloseReason) {
-        let dismissed = {
-            // Under the lock, so that a closed partition can never become leader.
-            let mut role = self.role.write();
-            if self.closed.load().is_none() {
-                self.closed.store(Some(Arc::new(reason)));
-            }
-
-            self.change_role(&mut role, Role::Idle)
-        };
-
-        // This is also needed if it did not lead: consumers may wait for a follower.
-        self.dismiss(dismissed.unwrap_or_default());
-    }
-
-    /// Changes the role. If this ends a leadership, returns the appends that wait for it. They have to be passed to
-    /// [`Self::on_role_changed`] once the lock is released.
-    pub(crate) fn change_role(&self, role: &mut Role, mut next: Role) -> Option<AbortedAppends> {
-        let before = role.leader();
-        if let (Some(before), Some(next)) = (before, next.leader_mut()) {
-            next.continue_after(before);
-        }
-
-        let before = before.map(LeaderState::leading_since);
-        let after = next.leader().map(LeaderState::leading_since);
-
-        if let Role::Follower(former) = std::mem::replace(role, next)
-            && let Some(resync) = former.resync
-        {
-            self.remove_copy_in_background(resync);
-        }
-
-        if before == after {
-            return None;
-        }
-
-        // The queue learns of it under the same lock, so that nothing can be added to a leadership that has ended.
-        let dismissed = self.appends.change_leadership(after);
-        before.map(|_| dismissed)
-    }
-
-    fn on_role_changed(&self, dismissed: Option<AbortedAppends>) {
-        match dismissed {
-            Some(dismissed) => self.dismiss(dismissed),
-            None => self.mark(),
-        }
-    }
-
-    /// Refuses what has waited for a leadership, and wakes the fetches, which then notice its end.
-    fn dismiss(&self, dismissed: AbortedAppends) {
-        let error = self.why_not_appending();
-        dismissed.refuse(&error, |batch| self.note_failure(batch, error.error_code()));
-        self.refuse_arrived(&error);
-        self.wake_watchers();
     }
 
     /// Whether the partition no longer serves requests, for good.
@@ -721,6 +531,16 @@ impl Partition {
     /// Waits for the log. Appends that are queued while it is locked are written when the guard is dropped.
     pub(crate) fn lock_log(&self) -> LockedLog<'_> {
         LockedLog::new(self, self.log.lock())
+    }
+
+    /// Whether some thread is using the log at this moment.
+    pub(crate) fn is_log_locked(&self) -> bool {
+        self.log.is_locked()
+    }
+
+    /// Locks the log for the queued appends, unless another caller holds it: that one then writes them.
+    pub(crate) fn try_lock_for_appends(&self) -> Option<MutexGuard<'_, PartitionLog>> {
+        self.log.try_lock()
     }
 
     /// The idempotent producers known to the log, by id.

@@ -4,8 +4,7 @@
 //! aside (`rules`). It then changes the log (`applying`), and logs what has gone (`reporting`). Whole folders pass
 //! through `folders`, and what was set aside leaves through `set_aside` and `obsolete_copies`.
 //!
-//! No other module calls the methods of the log that remove records. `integration-tests/tests/architecture.rs`
-//! checks that.
+//! No other module calls the methods of the log that remove records. The crate's `clippy.toml` forbids them.
 
 mod applying;
 pub(crate) mod compaction;
@@ -17,8 +16,9 @@ mod rules;
 pub(crate) mod set_aside;
 
 use std::io;
+use std::sync::atomic::Ordering;
 
-use dohle_log::{CompactedSegment, LogState, PartitionLog, RepairedSegment};
+use dohle_log::{AgeCheck, CompactedSegment, Expiry, LogState, PartitionLog, RepairedSegment};
 use dohle_model::Offset;
 use dohle_seams::Fault;
 
@@ -259,6 +259,32 @@ impl Partition {
             let _ = self.remove_records(|| Some(Removal::RemoteStorageDisabled));
         }
 
+        if self.decides_expiry() {
+            self.check_ages();
+        }
+
         let _ = self.remove_records(|| Some(Removal::Retention));
+    }
+
+    /// Whether this replica applies the topic's limits. Only the leader does, so that no clock or setting of a follower
+    /// counts. A sole replica need not wait for its election, which a full disk may prevent.
+    fn decides_expiry(&self) -> bool {
+        self.is_sole_replica.load(Ordering::Relaxed) || self.leader_epoch().is_some()
+    }
+
+    /// The limits of the topic that apply now.
+    fn expiry(&self) -> Expiry {
+        self.expiry_time_ms()
+            .map_or(Expiry::BySize, |now_ms| Expiry::BySizeAndAge { now_ms })
+    }
+
+    /// Verifies the age of the segments that seem to have expired, and has one checked that cannot be read. Blocks.
+    fn check_ages(&self) {
+        let expiry = self.expiry();
+        let check = self.with_open_log(|log| log.age_check(expiry)).flatten();
+
+        if let Some(offset) = check.and_then(AgeCheck::run) {
+            self.suspect_damage(offset);
+        }
     }
 }

@@ -4,7 +4,6 @@
 //! repairs, and `reporting` tells operators what remains.
 
 pub(crate) mod checking;
-mod last_batch;
 pub(crate) mod mending;
 pub(crate) mod reporting;
 pub(crate) mod sources;
@@ -16,7 +15,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use dohle_config::ServerConfig;
-use dohle_log::{DamageKind, UnconfirmedBatch};
+use dohle_log::DamageKind;
 use dohle_metadata::PartitionImage;
 use dohle_model::{BrokerId, Offset};
 use parking_lot::Mutex;
@@ -62,9 +61,6 @@ pub(crate) struct Repairs {
     /// The replicas with known damage.
     damaged: Mutex<BTreeMap<PartitionKey, (Weak<Partition>, Diagnosis)>>,
     has_new_damage: Notify,
-    doubted_epochs: Mutex<BTreeMap<PartitionKey, checking::DoubtedEpoch>>,
-    /// The last batches that nothing has confirmed at the start, until their replicas lead or follow.
-    unconfirmed_batches: Mutex<BTreeMap<PartitionKey, UnconfirmedBatch>>,
     /// The checks that do not wait for their turn. The first one is under way.
     requested: Mutex<VecDeque<CheckRequest>>,
     has_request: Notify,
@@ -145,12 +141,17 @@ impl Partition {
     /// Begins the repair of whatever damage the log knows.
     pub(crate) fn note_damage(&self) {
         if self.needs_repair() {
-            let repairs = self.repairs();
-            let mut damaged = repairs.damaged.lock();
-            let (known, _) = damaged.entry(self.key()).or_default();
-            known.clone_from(&self.this);
-            repairs.has_new_damage.notify_one();
+            self.join_next_round();
         }
+    }
+
+    /// Lets the next round of repairs look at this replica. If it is healthy by then, its compaction goes on.
+    fn join_next_round(&self) {
+        let repairs = self.repairs();
+        let mut damaged = repairs.damaged.lock();
+        let (known, _) = damaged.entry(self.key()).or_default();
+        known.clone_from(&self.this);
+        repairs.has_new_damage.notify_one();
     }
 
     /// Counts a segment that was replaced, or whose derived files were.
@@ -198,15 +199,6 @@ impl Partition {
     /// The time until which a resync has to wait, if it is a repair that exceeds its rate.
     pub(crate) fn resync_blocked_until(&self) -> Option<Instant> {
         self.resync_limit()?.blocked_until()
-    }
-
-    /// Whether the log still ends before records that it had synced.
-    pub(crate) fn has_lost_end(&self) -> bool {
-        let end = self.reader().log_end_offset();
-        self.reader()
-            .damage()
-            .iter()
-            .any(|damage| damage.kind == DamageKind::LostEnd && damage.offsets.end > end)
     }
 }
 

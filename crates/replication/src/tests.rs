@@ -40,6 +40,7 @@ use crate::leading::append_completion::{AppendCompletion, AppendResult};
 use crate::leading::append_queue::RequiredAcks;
 use crate::leading::leader_state::{FollowerFetch, LeaderState, Leadership};
 use crate::partition::Partition;
+use crate::partition::role::Election;
 use crate::traffic::TopicTraffic;
 
 const DIRECTORY: &str = "/data";
@@ -141,15 +142,18 @@ pub(crate) fn open(
 
 pub(crate) fn lead(partition: &Partition, replicas: &[i32], isr: &[i32], leader_epoch: i32) {
     let ids = |ids: &[i32]| ids.iter().map(|id| BrokerId(*id)).collect::<Vec<_>>();
-    partition.become_leader(LeaderState::new(&Leadership {
-        local: BrokerId(1),
-        leader_epoch: LeaderEpoch(leader_epoch),
-        partition_epoch: PartitionEpoch(leader_epoch),
-        replicas: &ids(replicas),
-        isr: &ids(isr),
-        min_insync_replicas: partition.config().min_insync_replicas,
-        now: Instant::now(),
-    }));
+    partition.become_leader(
+        LeaderState::new(&Leadership {
+            local: BrokerId(1),
+            leader_epoch: LeaderEpoch(leader_epoch),
+            partition_epoch: PartitionEpoch(leader_epoch),
+            replicas: &ids(replicas),
+            isr: &ids(isr),
+            min_insync_replicas: partition.config().min_insync_replicas,
+            now: Instant::now(),
+        }),
+        Election::Clean,
+    );
 }
 
 /// A follower has everything before `offset`.

@@ -2,7 +2,9 @@
 //!
 //! They go in two steps. A [`ManifestChange`] unlists segments, as far as its reason permits. Once that manifest is
 //! written, a [`BucketRemoval`] deletes their objects. No other module deletes an object, apart from the bucket's
-//! check. `integration-tests/tests/architecture.rs` checks that.
+//! check. The crate's `clippy.toml` forbids those calls.
+
+#![expect(clippy::disallowed_methods, reason = "this is the gate")]
 
 use std::collections::HashSet;
 use std::ops::Range;

@@ -25,7 +25,7 @@ use tokio::time::{Instant, timeout_at};
 pub(crate) use self::claim_check::check_claim;
 use self::leading::Leadership;
 pub(crate) use self::progress::Progress;
-use self::restoring::Wait;
+use self::restoring::Restoration;
 use crate::error::TieringError;
 use crate::manifest::LocalLog;
 use crate::services::{Duty, TieredReplica};
@@ -69,14 +69,11 @@ impl ReplicaTask {
             // A round or two may fail around each change of the leader.
             if let (Err(error), 2..) = (&result, failures) {
                 let message = match self.partition.restoring_epoch() {
-                    Some(_) => {
-                        "the partition is offline until its leader has read the bucket, or \
-                         remote.log.election.wait.ms has passed; retrying"
-                    }
-                    None => "cannot upload or delete segments; retrying",
+                    Some(_) => self.wait_for_bucket().to_string(),
+                    None => "cannot upload or delete segments; retrying".to_owned(),
                 };
 
-                self.replica.warn(error, message);
+                self.replica.warn(error, &message);
             }
 
             failures = if result.is_err() { failures + 1 } else { 0 };
@@ -124,7 +121,7 @@ impl ReplicaTask {
             .map_or(Duration::from_hours(24), |age| age / 8);
         delay = delay.min(delay_max);
 
-        let may_restore = self.partition.reader().is_unconfirmed()
+        let may_restore = !self.partition.completeness().has_own_history()
             && self.partition.config().remote_storage_enable;
         if may_restore || self.partition.restoring_epoch().is_some() {
             delay = delay.min(RESTORING_DELAY_MAX);
@@ -137,7 +134,7 @@ impl ReplicaTask {
     async fn round(
         &self,
         leadership: &mut Option<Leadership>,
-        restoring: &mut Option<Wait>,
+        restoring: &mut Option<Restoration>,
     ) -> Result<Backlog, TieringError> {
         let config = self.partition.config();
         let reader = self.partition.reader();
@@ -180,9 +177,9 @@ impl ReplicaTask {
             };
         }
 
-        if config.remote_storage_enable && !reader.was_tiered() && !reader.is_unconfirmed() {
-            self.on_disk(|partition| partition.change_log(|log| log.begin_tiering()))
-                .await?;
+        let has_history = self.partition.completeness().has_own_history();
+        if config.remote_storage_enable && !reader.was_tiered() && has_history {
+            self.on_disk(Partition::begin_tiering).await?;
         }
 
         if config.remote_storage_enable && reader.lacks_first_snapshot() {

@@ -327,6 +327,7 @@ fn sole_replica_that_has_lost_its_log_after_a_clean_shutdown_asks_the_bucket() {
         site.wait_until_uploaded(STATE).await;
         site.stop(2).await;
 
+        #[expect(clippy::disallowed_methods, reason = "the folder is lost")]
         site.world()
             .disk(2)
             .remove_directory_all("/data/state-0".as_ref())

@@ -6,6 +6,7 @@ use std::time::Duration;
 use dohle_log::batch_headers;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::RestoreTopicRequest;
+use dohle_protocol::messages::describe_damage_response::DamageEntry;
 use dohle_protocol::messages::restore_topic_request::RestoredPartition;
 use dohle_seams::Disk;
 use dohle_seams::simulated::SeededRandomness;
@@ -582,6 +583,61 @@ fn damaged_leader_yields_until_it_is_repaired() {
         assert_whole(site, &VALUES).await;
 
         site.make_leader(EVENTS, 2, PREFERRED).await;
+    });
+}
+
+/// Takes the permissions of the segment with the offsets 3 to 5 away, or gives them back.
+fn set_second_segment_forbidden(site: &Site<'_>, node: u8, is_forbidden: bool) {
+    let file = Path::new("/data/events-0/00000000000000000003.log");
+    site.world().disk(node).set_forbidden(file, is_forbidden);
+}
+
+/// Waits until a node reports one range of records, which is not lost, because their file cannot be opened.
+async fn wait_for_unopenable_segment(site: &Site<'_>, node: u8) {
+    let names_cause = |entry: &DamageEntry| {
+        let obstacle = entry.obstacle.as_deref().unwrap_or_default();
+        !entry.is_lost && obstacle.contains("00000000000000000003.log: permission denied")
+    };
+
+    wait_for(
+        async || site.damage_of(node).await.damage,
+        |damage| matches!(&damage[..], [entry] if names_cause(entry)),
+    )
+    .await;
+}
+
+#[test]
+fn leader_that_cannot_open_a_segment_yields_and_keeps_the_file() {
+    simulate_one(3, FOUR, async |site| {
+        fill(site, &[]).await;
+        set_second_segment_forbidden(site, 2, true);
+        site.check_now(2, TOPIC).await;
+
+        wait_for_unopenable_segment(site, 2).await;
+        wait_for(async || leader(site).await, |leader| *leader == 3).await;
+        assert_eq!(site.read(EVENTS).await.values(), VALUES);
+
+        set_second_segment_forbidden(site, 2, false);
+        assert_whole(site, &VALUES).await;
+        assert_eq!(site.damage_of(2).await.repaired_segments, 0);
+    });
+}
+
+#[test]
+fn sole_replica_that_cannot_open_a_segment_goes_on_and_recovers_by_itself() {
+    simulate_one(3, ONE, async |site| {
+        fill(site, &[]).await;
+        set_second_segment_forbidden(site, 1, true);
+        site.check_now(1, TOPIC).await;
+        wait_for_unopenable_segment(site, 1).await;
+
+        site.stop(1).await;
+        site.start(1).await;
+        wait_for_unopenable_segment(site, 1).await;
+        site.write(EVENTS, &["k"]).await;
+
+        set_second_segment_forbidden(site, 1, false);
+        assert_whole(site, &[&VALUES[..], &["k"]].concat()).await;
     });
 }
 

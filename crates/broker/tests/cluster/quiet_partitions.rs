@@ -260,6 +260,7 @@ fn make_up_a_year(site: &Site<'_>, partition_count: i32, topic_id: dohle_model::
             .bucket
             .insert(&snapshot_key, Bytes::from(no_producers.clone()));
         objects.bucket.insert(&key, manifest.encode());
+        #[expect(clippy::disallowed_methods, reason = "the folder is lost")]
         site.world()
             .disk(1)
             .remove_directory_all(format!("/data/{ARCHIVE}-{index}").as_ref())

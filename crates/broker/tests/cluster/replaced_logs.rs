@@ -56,6 +56,7 @@ fn routine_copy_counts_as_free_room_and_causes_no_finding() {
             .iter()
             .find(|entry| entry.name.ends_with("-stray"))
             .unwrap();
+        #[expect(clippy::disallowed_methods, reason = "the folder is lost")]
         disk.remove_directory_all(&Path::new("/data").join(&copy.name))
             .unwrap();
         assert_eq!(disposable_bytes(site, true).await, 0);

@@ -202,6 +202,7 @@ impl Disk for PacedDisk {
 
     fn remove_directory_all(&self, path: &Path) -> io::Result<()> {
         self.pace.open_or_change(path)?;
+        #[expect(clippy::disallowed_methods, reason = "it passes the call on")]
         self.disk.remove_directory_all(path)
     }
 
@@ -337,6 +338,7 @@ impl FolderCopy {
 
     /// Replaces the folder by the copy. No process may use it.
     pub(crate) fn restore(&self, disk: &SimulatedDisk) {
+        #[expect(clippy::disallowed_methods, reason = "the folder is lost")]
         disk.remove_directory_all(&self.folder).unwrap();
         self.write(disk);
         disk.sync_directory(self.folder.parent().unwrap()).unwrap();

@@ -175,6 +175,7 @@ fn follower_leads_if_the_files_of_the_leader_are_gone() {
     });
 
     let damaged = u8::try_from(leader).unwrap();
+    #[expect(clippy::disallowed_methods, reason = "the folder is lost")]
     cluster
         .disk(damaged)
         .remove_directory_all(Path::new(&format!("/data/orders-{partition}")))

@@ -533,6 +533,7 @@ fn replica_without_files_waits_for_a_missing_manifest() {
         let (node, mut client) = start_tiered(&mut world, TOPIC, "").await;
         fill(&mut client).await;
         node.shutdown().await;
+        #[expect(clippy::disallowed_methods, reason = "the folder is lost")]
         world
             .disk
             .remove_directory_all(&world.log_directory().join(format!("{TOPIC}-0")))

@@ -4,6 +4,7 @@
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::os::fd::BorrowedFd;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,9 +15,10 @@ use dohle_seams::{DiskFile, Fault};
 use super::derived_files::{DerivedFiles, RebuiltFiles};
 use super::{KnownDamage, overlap};
 use crate::error::ReadError;
+use crate::judge::ExpectedEpochs;
 use crate::log_reader::LogReader;
 use crate::partition_log::PartitionLog;
-use crate::segment::{CorruptRange, ExpectedEpochs, Segment, SegmentScan};
+use crate::segment::{CorruptRange, Segment, SegmentScan, epochs_around};
 
 /// The size of a page. A disk fails to read whole pages.
 const PAGE_BYTES: usize = 4096;
@@ -73,6 +75,8 @@ pub struct SegmentCheck {
     end_offset: Offset,
     truncations: u16,
     scan: SegmentScan,
+    /// Whether the file could not be opened, so that all its bytes count as corrupt.
+    is_unopenable: bool,
     known: KnownDamage,
     findings: ScanFindings,
     /// The comparison of the derived files. `None` if only the batches are checked, or if some are corrupt: their
@@ -86,11 +90,13 @@ impl SegmentCheck {
         epochs: ExpectedEpochs,
         known: KnownDamage,
     ) -> io::Result<Self> {
+        let file = CheckedFile::open(segment)?;
         Ok(Self {
             segment: Arc::clone(segment),
             end_offset: segment.next_offset(),
             truncations: 0,
-            scan: scan_from(segment, 0)?.with_epochs(epochs),
+            is_unopenable: file.0.is_none(),
+            scan: segment.scan_of(Arc::new(file), 0).with_epochs(epochs),
             known,
             findings: ScanFindings::default(),
             derived: None,
@@ -107,11 +113,18 @@ impl SegmentCheck {
     /// where it rebuilds an offset or time index that does not match. Blocks.
     ///
     /// # Errors
-    /// Returns a shortage of memory, or that the segment has messages of the formats 0 and 1.
+    /// Returns a shortage of memory or of open files, after which the check can go on. Whatever else keeps it from
+    /// reading a batch counts as damage.
     pub fn advance(&mut self, bytes_max: u64) -> io::Result<u64> {
         let start = self.scan.position();
         while !self.scan.is_at_end() && self.scan.position() - start < bytes_max {
-            match self.scan.intact_batch()? {
+            let batch = match self.scan.intact_batch() {
+                // Messages of the formats 0 and 1 cannot be served either.
+                Err(error) if error.kind() == io::ErrorKind::Unsupported => None,
+                batch => batch?,
+            };
+
+            match batch {
                 Some(header) => {
                     self.findings.note_intact(&header, &self.known);
                     if let Some(derived) = &mut self.derived {
@@ -145,6 +158,7 @@ impl SegmentCheck {
         }
 
         self.segment.set_corrupt_ranges(&self.findings.corrupt);
+        self.segment.set_unopenable(self.is_unopenable);
         self.findings
     }
 }
@@ -153,7 +167,7 @@ impl PartitionLog {
     /// Begins to check the first segment that has records from `offset` on. `None` if there is none. Blocks.
     ///
     /// # Errors
-    /// Returns the error of opening its file, unless that is missing.
+    /// Returns a shortage of memory or of open files.
     pub fn begin_check(&self, offset: Offset) -> io::Result<Option<SegmentCheck>> {
         let from = offset.max(self.reader.log_start_offset());
         let segments = self.reader.segments.load();
@@ -165,7 +179,7 @@ impl PartitionLog {
         };
 
         let segment = &segments[at];
-        let epochs = ExpectedEpochs::around(&segments, at, self.reader.leader_epochs());
+        let epochs = epochs_around(&segments, at, self.reader.leader_epochs());
         let check = SegmentCheck::new(segment, epochs, self.reader.known_damage())?;
         Ok(Some(SegmentCheck {
             truncations: self.truncations,
@@ -226,7 +240,35 @@ pub enum IntactRecords {
     },
 }
 
+/// A segment whose file the last check could not open, after another attempt.
+#[derive(Debug)]
+pub struct UnopenedSegment {
+    /// The offset at which the segment begins.
+    pub base_offset: Offset,
+    /// The `.log` file.
+    pub path: PathBuf,
+    /// The error of this attempt. `None` if the file can be opened again, so that another check may find it intact.
+    pub error: Option<io::Error>,
+}
+
 impl LogReader {
+    /// Tries again to open the segments that their last check could not open. Blocks.
+    #[must_use]
+    pub fn unopened_segments(&self) -> Vec<UnopenedSegment> {
+        let segments = self.segments.load_full();
+        let retry = |segment: &Arc<Segment>| UnopenedSegment {
+            base_offset: segment.base_offset(),
+            path: segment.path("log"),
+            error: segment.open_file("log").err(),
+        };
+
+        segments
+            .iter()
+            .filter(|segment| segment.was_unopenable())
+            .map(retry)
+            .collect()
+    }
+
     /// Reads and verifies the batches with the given offsets, about `bytes_max` bytes at most. Blocks.
     ///
     /// # Errors
@@ -261,7 +303,7 @@ impl LogReader {
             });
         };
 
-        let epochs = ExpectedEpochs::around(&segments, at, self.leader_epochs());
+        let epochs = epochs_around(&segments, at, self.leader_epochs());
         read_intact(&segments[at], epochs, offsets, bytes_max).map_err(ReadError::of(&segments[at]))
     }
 }
@@ -273,7 +315,8 @@ fn read_intact(
     bytes_max: usize,
 ) -> io::Result<IntactRecords> {
     // The batch before the first one confirms its offset.
-    let mut scan = scan_from(segment, segment.position_before(offsets.start)?)?.with_epochs(epochs);
+    let position = segment.position_before(offsets.start)?;
+    let mut scan = scan_past_cache(segment, position)?.with_epochs(epochs);
     let mut records = Vec::new();
     let mut wanted = offsets.start;
     let mut lacking = IntactRecords::Gap {
@@ -316,34 +359,31 @@ fn read_intact(
     })
 }
 
-/// Begins to read a segment from the disk. A file that is missing counts as corrupt.
-pub(crate) fn scan_from(segment: &Segment, position: u64) -> io::Result<SegmentScan> {
-    // In this order, because the segment may grow: all batches within the size then end before the offset.
-    let size_bytes = segment.size_bytes();
-    let offsets = segment.base_offset()..segment.next_offset();
-    let file = match segment.open_file("log") {
-        Ok(file) => Some(file),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-        Err(error) => return Err(error),
-    };
-
-    Ok(SegmentScan::new(
-        Arc::new(CheckedFile(file)),
-        position..size_bytes,
-        offsets,
-    ))
+/// Begins to read a segment from the disk, as a check does.
+pub(crate) fn scan_past_cache(segment: &Segment, position: u64) -> io::Result<SegmentScan> {
+    Ok(segment.scan_of(Arc::new(CheckedFile::open(segment)?), position))
 }
 
-/// A file that is read past the page cache. Pages that the disk cannot read appear as zeros, and so count as damage:
-/// a bad sector in old records must not take a whole log directory offline.
+/// A file that is read past the page cache. Pages that cannot be read appear as zeros, and so count as damage: a bad
+/// sector in old records must not take a whole log directory offline. A file that cannot be opened appears empty.
 #[derive(Debug)]
 struct CheckedFile(Option<Arc<dyn DiskFile>>);
+
+impl CheckedFile {
+    /// Fails only for a shortage.
+    fn open(segment: &Segment) -> io::Result<Self> {
+        match segment.open_file("log") {
+            Err(error) if Fault::of(&error) == Fault::Shortage => Err(error),
+            opened => Ok(Self(opened.ok())),
+        }
+    }
+}
 
 impl DiskFile for CheckedFile {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let Some(file) = &self.0 else { return Ok(0) };
         match file.read_past_cache(buffer, position) {
-            Err(error) if Fault::of(&error) == Fault::Disk => {}
+            Err(error) if Fault::of(&error) != Fault::Shortage => {}
             read => return read,
         }
 

@@ -33,7 +33,7 @@ pub struct RebuiltFiles {
 pub(super) struct DerivedFiles {
     /// The offset and time index; `None` once they cannot be compared any further.
     indexes: Option<Indexes>,
-    has_unreadable_index: bool,
+    has_wrong_index: bool,
     has_rebuilt_index: bool,
     /// The first batch of each epoch, and the offset after its last one.
     epochs: Vec<(EpochEntry, Offset)>,
@@ -43,8 +43,14 @@ pub(super) struct DerivedFiles {
 
 impl DerivedFiles {
     pub(super) fn of(segment: &Segment) -> io::Result<Self> {
+        let opened = match segment.open_indexes() {
+            Err(error) if Fault::of(&error) == Fault::Shortage => return Err(error),
+            opened => opened,
+        };
+
         Ok(Self {
-            indexes: segment.open_indexes()?,
+            has_wrong_index: opened.is_err(),
+            indexes: opened.ok().flatten(),
             ..Self::default()
         })
     }
@@ -58,7 +64,7 @@ impl DerivedFiles {
             && indexes.note(position, header).is_err()
         {
             self.indexes = None;
-            self.has_unreadable_index = true;
+            self.has_wrong_index = true;
         }
 
         let epoch = LeaderEpoch(header.partition_leader_epoch);
@@ -78,13 +84,21 @@ impl DerivedFiles {
                 .is_ok_and(|findings| findings.is_empty())
         };
 
-        if self.indexes.take().is_some_and(differs)
-            || std::mem::take(&mut self.has_unreadable_index)
-        {
-            segment.rebuild_index(Waiting::ForDisk)?;
-            self.has_rebuilt_index = true;
+        self.has_wrong_index |= self.indexes.take().is_some_and(differs);
+        if !self.has_wrong_index {
+            return Ok(());
         }
 
+        match segment.rebuild_index(Waiting::ForDisk) {
+            Ok(()) => self.has_rebuilt_index = true,
+            Err(error) if Fault::of(&error) == Fault::Shortage => return Err(error),
+            // Retention may have removed the segment. Otherwise, the next check tries again.
+            Err(error) => {
+                tracing::warn!(path = %segment.path("index").display(), %error, "cannot rebuild an index");
+            }
+        }
+
+        self.has_wrong_index = false;
         Ok(())
     }
 }

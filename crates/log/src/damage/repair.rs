@@ -8,23 +8,23 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use dohle_model::{LeaderEpoch, Offset};
-use dohle_protocol::record_batch::{BatchHeader, crc_is_right};
+use dohle_protocol::record_batch::BatchHeader;
 use dohle_protocol::transactions::TransactionMarker;
 use dohle_seams::Fault;
 
 use super::KnownDamage;
-use super::check::{ScanFindings, report_corrupt, scan_from};
+use super::check::{ScanFindings, report_corrupt, scan_past_cache};
 use crate::compaction::segment_writer::SegmentWriter;
 use crate::compaction::{CompactionError, remove_cleaned};
 use crate::folder::{FileRole, Folder};
-use crate::gaps::batch_headers;
+use crate::judge::{BatchDamage, ExpectedEpochs, Verdict, judge_batches};
 use crate::log_reader::LogReader;
 use crate::partition_log::{NO_SNAPSHOT, PartitionLog};
 use crate::producers;
 use crate::producers::state::{LastBatch, ProducerStates};
 use crate::retention::RemovedFiles;
 use crate::segment::transaction_index::AbortedTransaction;
-use crate::segment::{ExpectedEpochs, Segment, SegmentScan};
+use crate::segment::{Segment, SegmentScan, epochs_around};
 use crate::set_aside::folders::SetAsideWriter;
 use crate::waiting::Waiting;
 
@@ -139,35 +139,29 @@ impl LogReader {
 
     fn fitting_batches<'a>(
         &'a self,
-        mut records: &'a [u8],
+        records: &'a [u8],
         offsets: &Range<Offset>,
     ) -> impl Iterator<Item = (BatchHeader, &'a [u8])> + use<'a> {
-        let mut wanted = offsets.start;
         let end = offsets.end;
-        batch_headers(records).map_while(move |header| {
-            let (batch, rest) = records.split_at(header.size_bytes());
-            records = rest;
+        judge_batches(records, offsets.clone()).map_while(move |batch| {
+            let header = batch.header;
+            let wanted = batch.expected_offset;
 
-            // The log start offset may be within a batch.
-            let may_begin_earlier = wanted == self.log_start_offset();
-            let begins_right = header.base_offset == wanted.0
-                || (may_begin_earlier && header.base_offset < wanted.0);
-            let last_offset = Offset(
-                header
-                    .base_offset
-                    .saturating_add(header.last_offset_delta.into()),
-            );
+            let begins_right = match batch.verdict {
+                Verdict::Intact => true,
+                // The log start offset may be within a batch.
+                Verdict::Damaged(BatchDamage::LoweredOffset) => wanted == self.log_start_offset(),
+                Verdict::AfterGap | Verdict::Unconfirmed | Verdict::Damaged(_) => false,
+            };
 
             // Only one leader writes in an epoch, so an offset and an epoch identify a batch.
             let has_same_epoch =
                 self.leader_epoch_at(wanted) == Some(LeaderEpoch(header.partition_leader_epoch));
-            let fits = begins_right
-                && (wanted..end).contains(&last_offset)
-                && has_same_epoch
-                && crc_is_right(batch);
-            wanted = Offset(last_offset.0.saturating_add(1));
 
-            fits.then_some((header, batch))
+            let fits = begins_right
+                && has_same_epoch
+                && (wanted..end).contains(&Offset(header.last_offset()));
+            fits.then(|| (header, &records[batch.bytes()]))
         })
     }
 }
@@ -184,10 +178,16 @@ impl RepairPlan {
     /// # Errors
     /// Returns the disk's error. [`Self::discard`] has to follow, as after all errors of the repair.
     pub fn begin(&self) -> io::Result<SegmentRepair> {
+        // A file that is there may have all its records, whatever keeps this process from reading it.
+        match self.old().open_file("log") {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+
         let base_offset = self.old().base_offset();
         Ok(SegmentRepair {
             plan: self.clone(),
-            scan: scan_from(self.old(), 0)?.with_epochs(self.epochs.clone()),
+            scan: scan_past_cache(self.old(), 0)?.with_epochs(self.epochs.clone()),
             producers: producers::recovery::before_last(&self.segments)?,
             writer: SegmentWriter::create(&self.folder, &self.config, base_offset, self.now_ms)?,
             damage: self.reader.known_damage(),
@@ -390,7 +390,7 @@ impl PartitionLog {
             reader: Arc::clone(&self.reader),
             config: Arc::clone(&self.config),
             segments: segments[..=at].to_vec(),
-            epochs: ExpectedEpochs::around(&segments, at, self.reader.leader_epochs()),
+            epochs: epochs_around(&segments, at, self.reader.leader_epochs()),
             truncations: self.truncations,
             lacks_first_snapshot: self.reader.lacks_first_snapshot(),
             now_ms,

@@ -12,11 +12,12 @@ use std::sync::Arc;
 
 use dohle_config::TopicConfig;
 use dohle_model::Offset;
-use dohle_protocol::record_batch::{BatchHeader, crc_is_right};
+use dohle_protocol::record_batch::BatchHeader;
 use dohle_seams::{DiskFile, OpenMode};
 
 use crate::flush::files_of_sealed;
 use crate::folder::{COMPACTED_SUFFIXES, Folder, SEGMENT_SUFFIXES};
+use crate::judge::{Verdict, judge_batches};
 use crate::leader_epochs::LeaderEpochs;
 use crate::log_reader::LogReader;
 use crate::partition_log::{
@@ -149,29 +150,35 @@ impl CopiedSegment {
             return Ok(0);
         }
 
+        // The header after the last batch confirms its offset.
         let file = self.source.file().map_err(CopyError::Source)?;
-        let mut bytes = file
-            .read_region(position, available.min(wanted_bytes.max(CHUNK_BYTES_MIN)))
-            .map_err(CopyError::Source)?;
+        let read = |size: usize| {
+            let read_bytes = size.saturating_add(BatchHeader::SIZE_BYTES).min(available);
+            file.read_region(position, read_bytes)
+                .map_err(CopyError::Source)
+        };
+
+        let mut size_max = wanted_bytes.max(CHUNK_BYTES_MIN);
+        let mut bytes = read(size_max)?;
 
         // A batch that is larger than the requested size is read as a whole.
-        let first = BatchHeader::decode(&bytes)
-            .ok()
-            .map(|header| header.size_bytes());
-        if let Some(size) = first.filter(|size| bytes.len() < *size && *size <= available) {
-            bytes = file
-                .read_region(position, size)
-                .map_err(CopyError::Source)?;
+        if let Ok(first) = BatchHeader::decode(&bytes)
+            && (size_max + 1..=available).contains(&first.size_bytes())
+        {
+            size_max = first.size_bytes();
+            bytes = read(size_max)?;
         }
 
         let mut batches = Vec::new();
         let mut size = 0;
-        while let Ok(Some(header)) = BatchHeader::decode_complete(&bytes[size..]) {
-            if !crc_is_right(&bytes[size..size + header.size_bytes()]) {
+        let offsets = self.segment.next_offset()..self.source.next_offset();
+        for batch in judge_batches(&bytes, offsets) {
+            if batch.bytes().end > size_max || matches!(batch.verdict, Verdict::Damaged(_)) {
                 break;
             }
-            batches.push(BatchPosition::new(&header, position + size as u64));
-            size += header.size_bytes();
+
+            batches.push(BatchPosition::new(&batch.header, position + size as u64));
+            size = batch.bytes().end;
         }
 
         if batches.is_empty() {
@@ -200,6 +207,7 @@ impl CopiedSegment {
     /// Adopts what does not follow from the batches of the segment alone. Repeated if the end of a move fails: more
     /// transactions may have been aborted until then.
     fn finish_content(&self) -> Result<(), CopyError> {
+        self.source.verify_aborted().map_err(CopyError::Source)?;
         self.segment.set_next_offset(self.source.next_offset());
 
         let unknown_from = self

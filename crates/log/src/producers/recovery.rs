@@ -169,6 +169,11 @@ pub(crate) fn before_last(segments: &[Arc<Segment>]) -> io::Result<ProducerState
 pub(crate) fn at(segments: &[Arc<Segment>], offset: Offset) -> io::Result<ProducerStates> {
     let mut producers = before_last(segments)?;
     let last = &segments[segments.len() - 1];
+    if offset <= last.base_offset() {
+        // The segment may be unreadable.
+        return Ok(producers);
+    }
+
     last.for_each_batch(last.base_offset(), |header, marker| {
         if header.base_offset < offset.0 {
             apply(&mut producers, header, marker);

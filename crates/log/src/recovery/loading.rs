@@ -585,11 +585,16 @@ impl LogLoader<'_> {
 
         if next_base.is_some() {
             segment.set_durable();
-        } else if segment.unseal(self.options.index_bytes())?.is_none() {
-            return Ok(None);
+            return Ok(Some(segment));
         }
 
-        Ok(Some(segment))
+        // No check compares the indexes of the active segment. A clean shutdown has made the largest timestamp the last
+        // entry, and one that damage has raised would keep the segment for ever.
+        let last_entry = segment.max_timestamp();
+        let is_usable = segment.unseal(self.options.index_bytes())?.is_some()
+            && segment.max_timestamp() == last_entry
+            && segment.matches_time_entry(last_entry)?;
+        Ok(is_usable.then_some(segment))
     }
 
     /// Returns the unsealed segment, and what was found in it.

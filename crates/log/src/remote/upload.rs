@@ -6,15 +6,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dohle_model::Offset;
-use dohle_protocol::record_batch::{BatchHeader, crc_is_right};
+use dohle_protocol::record_batch::BatchHeader;
 
 use crate::error::ReadError;
 use crate::gaps::{batch_headers, has_gap};
+use crate::judge::{BatchDamage, Verdict, judge_batches};
 use crate::log_reader::{LogReader, aborted_in};
 use crate::partition_log::PartitionLog;
 use crate::producers;
-use crate::segment::Segment;
 use crate::segment::transaction_index::AbortedTransaction;
+use crate::segment::{Segment, damage_error};
 use crate::waiting::Waiting;
 
 /// Whole batches of one segment. Remote segments begin and end at other offsets than local ones.
@@ -264,10 +265,16 @@ impl SegmentPart {
         }
 
         let end_position = following.map_or(size_bytes, |batch| batch.position);
-        let Some(first) = segment
+        let first = segment
             .find(offset, Waiting::ForDisk)?
-            .filter(|first| first.position < end_position)
-        else {
+            .filter(|first| first.position < end_position);
+
+        // A damaged offset looks like a gap to a lookup, and the upload would leave its batch out.
+        if first.is_none_or(|first| first.base_offset != offset) {
+            segment.verify_batch_at(offset)?;
+        }
+
+        let Some(first) = first else {
             return Ok(ChunkContent {
                 bytes: Bytes::new(),
                 end_offset: self.offsets.end,
@@ -277,54 +284,37 @@ impl SegmentPart {
             });
         };
 
+        // The header after the last batch confirms its offset.
         let left = usize::try_from(end_position - first.position).unwrap_or(usize::MAX);
-        let bytes = segment
-            .file()?
-            .read_region(first.position, max_bytes.max(first.size_bytes()).min(left))?;
+        let size_max = max_bytes.max(first.size_bytes());
+        let read_bytes = size_max.saturating_add(BatchHeader::SIZE_BYTES).min(left);
+        let bytes = segment.file()?.read_region(first.position, read_bytes)?;
 
         let mut size = 0;
-        let mut end = segment.base_offset();
+        let mut end = offset;
         let mut max_timestamp = -1;
-
-        let damaged = |size: usize| {
-            let position = first.position + size as u64;
-            io::Error::new(
-                io::ErrorKind::InvalidData,
-                format!("the batch at byte {position} is damaged"),
-            )
-        };
-
-        // The checksum does not cover the base offset.
-        let continues = |header: &BatchHeader, end: Offset| {
-            (end.0..self.offsets.end.0).contains(&header.base_offset)
-                && header.last_offset() < self.offsets.end.0
-        };
-
-        for header in batch_headers(&bytes) {
-            if !continues(&header, end) || !crc_is_right(&bytes[size..size + header.size_bytes()]) {
-                return Err(damaged(size));
+        let batches = judge_batches(&bytes, first.base_offset..self.offsets.end);
+        for batch in batches.take_while(|batch| batch.bytes().end <= size_max) {
+            if let Verdict::Damaged(damage) = batch.verdict {
+                return Err(damage_error(first.position + size as u64, damage));
             }
 
-            size += header.size_bytes();
-            end = Offset(header.last_offset() + 1);
-            max_timestamp = max_timestamp.max(header.max_timestamp);
+            size = batch.bytes().end;
+            end = Offset(batch.header.last_offset() + 1);
+            max_timestamp = max_timestamp.max(batch.header.max_timestamp);
         }
 
-        let has_gap = has_gap(&bytes[..size], offset) || (size == left && end < self.offsets.end);
+        if end <= offset || end > self.offsets.end {
+            return Err(damage_error(first.position, BatchDamage::Header));
+        }
 
-        if size == left {
+        let ends_with_gap = size == left && end < self.offsets.end;
+        if ends_with_gap {
+            segment.verify_batch_at(end)?;
             end = self.offsets.end;
-        } else {
-            // The next chunk is found by its offset, and that search passes over damaged batches.
-            let next = segment.find(end, Waiting::ForDisk)?;
-            let position = first.position + size as u64;
-            if end <= offset
-                || next.is_none_or(|next| next.position != position || next.base_offset < end)
-            {
-                return Err(damaged(size));
-            }
         }
 
+        let has_gap = ends_with_gap || has_gap(&bytes[..size], offset);
         let data_end = self.data_end(&bytes[..size], offset..end)?;
         Ok(ChunkContent {
             bytes: Bytes::from(bytes).slice(..size),
@@ -365,6 +355,8 @@ impl SegmentPart {
     /// The disk's error.
     pub fn end(&self) -> Result<SegmentEnd, ReadError> {
         let failed = ReadError::of(self.segment());
+        self.segment().verify_aborted().map_err(&failed)?;
+
         let mut aborted = Vec::new();
         let markers = self.offsets.start..Offset(i64::MAX);
         self.segment()

@@ -7,6 +7,7 @@ use dohle_protocol::record_batch::{BatchError, BatchHeader};
 use dohle_protocol::stored_batch::{is_old_message, old_message_size};
 use dohle_seams::DiskFile;
 
+use crate::judge::has_possible_offsets;
 use crate::segment::CorruptRange;
 use crate::waiting::Waiting;
 
@@ -16,8 +17,6 @@ pub(crate) const LOOKUP_BYTES: usize = 256;
 const READ_GROWTH: usize = 4;
 /// The read size when iterating over a whole file.
 pub(crate) const SWEEP_BYTES: usize = 128 * 1024;
-/// Above this, adding a batch's offset delta could overflow.
-const OFFSET_MAX: i64 = i64::MAX - i32::MAX as i64;
 
 /// A position in a file, always at the start of a batch.
 #[derive(Debug)]
@@ -124,9 +123,7 @@ impl BatchWalk {
 
         match BatchHeader::decode(bytes) {
             Ok(header) => {
-                let in_bounds = header.size_bytes() as u64 <= left
-                    && header.last_offset_delta >= 0
-                    && (0..OFFSET_MAX).contains(&header.base_offset);
+                let in_bounds = header.size_bytes() as u64 <= left && has_possible_offsets(&header);
                 Ok(in_bounds.then_some(header))
             }
             Err(BatchError::Magic(0 | 1)) => {

@@ -458,6 +458,16 @@ impl SegmentIndex {
         offsets: Vec<OffsetEntry>,
         times: Vec<TimeEntry>,
     ) -> io::Result<()> {
+        // Their permissions may be what is wrong with the files.
+        for path in [self.offset_path(), self.time_path()] {
+            if self
+                .open(&path)
+                .is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
+            {
+                self.folder.remove_if_there(&path)?;
+            }
+        }
+
         let before = std::mem::replace(
             &mut self.entries,
             Entries::Memory {

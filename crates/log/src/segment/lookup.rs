@@ -11,7 +11,7 @@ use dohle_protocol::transactions::TransactionMarker;
 
 use super::recovery::damage_at;
 use super::{BatchPosition, RELATIVE_MAX, Segment, invalid_batch};
-use crate::segment::batch_walk::{BatchWalk, LOOKUP_BYTES, SWEEP_BYTES};
+use crate::segment::batch_walk::{BatchWalk, LOOKUP_BYTES};
 use crate::segment::transaction_index::{AbortedTransaction, TransactionIndex};
 use crate::waiting::Waiting;
 
@@ -44,16 +44,6 @@ impl From<ScanError> for io::Error {
 }
 
 impl Segment {
-    /// Starts reading the batches in order.
-    pub(crate) fn walk(&self) -> io::Result<BatchWalk> {
-        Ok(BatchWalk::new(
-            self.file()?,
-            0,
-            self.size_bytes(),
-            SWEEP_BYTES,
-        ))
-    }
-
     /// Returns the largest timestamp of the first batch, or -1 if there is none.
     pub(crate) fn first_timestamp(&self) -> io::Result<i64> {
         if let Some(timestamp) = self.inner.read().first_timestamp {

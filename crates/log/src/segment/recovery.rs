@@ -6,12 +6,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use dohle_model::Offset;
-use dohle_protocol::record_batch::{BatchHeader, crc_is_right};
-use dohle_seams::{DiskFile, Fault, OpenMode};
+use dohle_protocol::record_batch::BatchHeader;
+use dohle_seams::{DiskFile, OpenMode};
 
-use super::{BatchPosition, CorruptRange, RELATIVE_MAX, Segment, SegmentScan, invalid_batch};
+use super::{
+    BatchPosition, CorruptRange, IndexedTime, RELATIVE_MAX, Segment, SegmentScan, invalid_batch,
+};
 use crate::folder::{FileRole, Folder};
 use crate::gaps::follows_gap;
+use crate::judge::{BatchJudge, Checksum, Successor, Verdict};
 use crate::recovery::batch_search::find_valid_batch;
 use crate::segment::batch_walk::{BatchWalk, LOOKUP_BYTES, SWEEP_BYTES};
 use crate::segment::index::SegmentIndex;
@@ -90,6 +93,12 @@ impl Segment {
             segment.inner.write().max_timestamp = (timestamp, base_offset.plus(i64::from(offset)));
         }
 
+        let entry = segment.max_timestamp();
+        segment.inner.write().unverified_time = Some(IndexedTime {
+            entry,
+            size_bytes: size,
+        });
+
         if has_aborted {
             let offsets = base_offset..next_base.unwrap_or(Offset(i64::MAX));
             let opened = TransactionIndex::open(&*folder.disk, &segment.path("txnindex"), offsets)?;
@@ -129,20 +138,17 @@ impl Segment {
         let position = indexed.map_or(0, |(_, position)| position.into());
         let mut walk =
             BatchWalk::new(file, position, size, SWEEP_BYTES).skipping(inner.corrupt.clone());
-        let mut next_offset = self.base_offset.0;
+        let mut judge =
+            BatchJudge::new(self.base_offset..Offset(i64::MAX)).in_segment(self.base_offset);
         while let Some(header) = walk.header()? {
-            let batch = BatchPosition::new(&header, walk.position());
-            // The last batch determines the end of the log.
-            let is_right = walk.batch(&header)?.is_some_and(crc_is_right);
-            if !is_right
-                || self.relative(batch.last_offset).is_none()
-                || batch.base_offset.0 < next_offset
-            {
+            // The last batch determines the end of the log. Any damage leads to a recovery, which finds its place.
+            let checksum = walk.batch(&header)?.map_or(Checksum::Wrong, Checksum::of);
+            if let Verdict::Damaged(_) = judge.judge(&header, checksum, Successor::Unknown) {
                 return Ok(None);
             }
 
-            next_offset = batch.last_offset.0 + 1;
-            inner.note(batch);
+            inner.note(BatchPosition::new(&header, walk.position()));
+            judge.pass(&header);
             walk.advance(&header);
         }
 
@@ -155,6 +161,7 @@ impl Segment {
             .as_deref()
             .and_then(<[_]>::last)
             .map_or(0, |place| place.offsets.end.0);
+        let next_offset = judge.remaining_offsets().start.0;
         self.next_offset
             .store(next_offset.max(corrupt_end), Ordering::Release);
         self.durable.store(false, Ordering::Release);
@@ -236,20 +243,6 @@ impl Segment {
         Ok((segment, recovered))
     }
 
-    /// Compares the largest timestamp, which comes from the time index, with its batch, and rebuilds the index if they
-    /// differ. To be called before the segment is deleted because of its age. Blocks.
-    pub(crate) fn confirm_max_timestamp(&self) -> io::Result<()> {
-        let (timestamp, offset) = self.max_timestamp();
-        match self.find(offset, Waiting::ForDisk) {
-            Ok(Some(batch)) if timestamp >= 0 && batch.max_timestamp != timestamp => {
-                self.rebuild_index(Waiting::ForDisk)
-            }
-            // A segment that cannot be read is deleted like the others.
-            Err(error) if Fault::of(&error) != Fault::File => Err(error),
-            _ => Ok(()),
-        }
-    }
-
     /// Replaces the indexes of a sealed segment, which do not match its batches. Those of the active segment are in
     /// memory.
     pub(crate) fn rebuild_index(&self, waiting: Waiting) -> io::Result<()> {
@@ -310,6 +303,10 @@ impl Segment {
             max_timestamp.0,
             self.base_offset.plus(i64::from(max_timestamp.1)),
         );
+        inner.unverified_time = Some(IndexedTime {
+            entry: inner.max_timestamp,
+            size_bytes,
+        });
 
         Ok(())
     }
@@ -440,6 +437,16 @@ impl Segment {
             .map_or((-1, self.base_offset), |(timestamp, offset)| {
                 (timestamp, self.base_offset.plus(i64::from(offset)))
             });
+
+        // The remaining entries have not been verified either. An earlier claim vouches for fewer batches.
+        let entry = match inner.unverified_time {
+            Some(claim) if claim.entry.1 < inner.max_timestamp.1 => claim.entry,
+            _ => inner.max_timestamp,
+        };
+        inner.unverified_time = Some(IndexedTime {
+            entry,
+            size_bytes: end,
+        });
 
         // The batches after the last index entry may have a larger timestamp than the index knows.
         let from = inner

@@ -1,16 +1,15 @@
-//! Reads the batches of a segment in order, and tells the intact ones from damage.
-//!
-//! The checksum of a batch covers neither its offset nor its leader epoch, so these are compared with its neighbours'.
+//! Reads the batches of a segment in order, and has each one [judged](crate::judge).
 
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
 use dohle_model::{LeaderEpoch, Offset};
-use dohle_protocol::record_batch::{BatchHeader, crc_is_right};
+use dohle_protocol::record_batch::BatchHeader;
 use dohle_seams::DiskFile;
 
-use super::{RELATIVE_MAX, Segment};
+use super::{RELATIVE_MAX, Segment, invalid_batch};
+use crate::judge::{BatchDamage, BatchJudge, Checksum, ExpectedEpochs, Successor, Verdict};
 use crate::recovery::batch_search::{SMALL_BYTES, find_valid_batch, has_right_crc};
 use crate::segment::batch_walk::{BatchWalk, LOOKUP_BYTES, SWEEP_BYTES};
 use crate::waiting::Waiting;
@@ -23,65 +22,65 @@ pub(crate) struct CorruptRange {
     pub(crate) offsets: Range<Offset>,
 }
 
-/// What the leader epochs of a segment's batches are compared with.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct ExpectedEpochs {
-    /// The leader epochs of the log with their start offsets.
-    listed: Vec<(LeaderEpoch, Offset)>,
-    /// The epoch of the batch before the segment, if that can be read and agrees with the list.
-    before: Option<i32>,
-    /// The epoch of the batch after the segment, under the same conditions.
-    after: Option<i32>,
+/// What a scan finds at its position.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Found {
+    End,
+    Intact(BatchHeader),
+    /// The header is `None` if the bytes are no whole batch.
+    Damaged(BatchDamage, Option<BatchHeader>),
 }
 
-impl ExpectedEpochs {
-    /// The expected epochs for the segment at the position `at` of a log that lists these epochs. Blocks.
-    pub(crate) fn around(
-        segments: &[Arc<Segment>],
-        at: usize,
-        listed: Vec<(LeaderEpoch, Offset)>,
-    ) -> Self {
-        let mut epochs = Self {
-            listed,
-            before: None,
-            after: None,
-        };
+/// The expected epochs for the segment at the position `at` of a log that lists these epochs. Blocks.
+pub(crate) fn epochs_around(
+    segments: &[Arc<Segment>],
+    at: usize,
+    listed: Vec<(LeaderEpoch, Offset)>,
+) -> ExpectedEpochs {
+    let header_at = |segment: &Segment, offset: Offset| {
+        let position = segment.find(offset, Waiting::ForDisk).ok()??.position;
+        let file = segment.file().ok()?;
+        BatchWalk::new(file, position, segment.size_bytes(), LOOKUP_BYTES)
+            .header()
+            .ok()?
+    };
 
-        let agreed_epoch = |segment: &Segment, offset: Offset| {
-            let position = segment.find(offset, Waiting::ForDisk).ok()??.position;
-            let mut walk = BatchWalk::new(
-                segment.file().ok()?,
-                position,
-                segment.size_bytes(),
-                LOOKUP_BYTES,
-            );
+    let before = segments[..at]
+        .last()
+        .and_then(|previous| header_at(previous, previous.next_offset().plus(-1)));
+    let after = segments
+        .get(at + 1)
+        .and_then(|next| header_at(next, next.base_offset()));
 
-            let header = walk.header().ok()??;
-            Some(header.partition_leader_epoch)
-                .filter(|epoch| Some(*epoch) == epochs.at(header.base_offset))
-        };
+    ExpectedEpochs::new(listed, before, after)
+}
 
-        let before = segments[..at]
-            .last()
-            .and_then(|previous| agreed_epoch(previous, previous.next_offset().plus(-1)));
-        let after = segments
-            .get(at + 1)
-            .and_then(|next| agreed_epoch(next, next.base_offset()));
-        epochs.before = before;
-        epochs.after = after;
-
-        epochs
+impl Segment {
+    /// Begins to read the batches that the segment has now, from the one at `position` on.
+    pub(crate) fn scan_from(&self, position: u64) -> io::Result<SegmentScan> {
+        Ok(self.scan_of(self.file()?, position))
     }
 
-    /// The number of epochs that have begun at `offset`.
-    fn begun_count(&self, offset: i64) -> usize {
-        self.listed.partition_point(|(_, start)| start.0 <= offset)
+    /// Like [`Self::scan_from`], with the bytes of `file`.
+    pub(crate) fn scan_of(&self, file: Arc<dyn DiskFile>, position: u64) -> SegmentScan {
+        // In this order, because the segment may grow: all batches within the size then end before the offset.
+        let size_bytes = self.size_bytes();
+        let offsets = self.base_offset()..self.next_offset();
+        SegmentScan::new(file, position..size_bytes, offsets)
     }
 
-    fn at(&self, offset: i64) -> Option<i32> {
-        self.listed[..self.begun_count(offset)]
-            .last()
-            .map(|(epoch, _)| epoch.0)
+    /// Fails unless the batch that has `offset`, or else the first one after it, is intact and in its place. A lookup
+    /// takes the offsets in the headers as they are. Blocks.
+    pub(crate) fn verify_batch_at(&self, offset: Offset) -> io::Result<()> {
+        // The batch before it confirms its offset.
+        let mut scan = self.scan_from(self.position_before(offset)?)?;
+        while let Some(header) = scan.required_batch()?
+            && header.last_offset() < offset.0
+        {
+            scan.advance(&header);
+        }
+
+        Ok(())
     }
 }
 
@@ -91,17 +90,9 @@ pub(crate) struct SegmentScan {
     file: Arc<dyn DiskFile>,
     walk: BatchWalk,
     size_bytes: u64,
-    base_offset: Offset,
-    /// The offset after the last intact batch.
-    next_offset: Offset,
     /// The offset at which the segment ends, or the largest one if that is not known.
     end_offset: Offset,
-    /// The expected epochs. Empty if the leader epochs of the batches are not checked.
-    epochs: ExpectedEpochs,
-    /// Whether the last intact batch had another epoch than these, which then may be what is damaged.
-    doubts_epochs: bool,
-    /// The epoch of the last intact batch.
-    last_epoch: Option<i32>,
+    judge: BatchJudge,
 }
 
 impl SegmentScan {
@@ -111,25 +102,21 @@ impl SegmentScan {
             walk: BatchWalk::new(Arc::clone(&file), bytes.start, bytes.end, SWEEP_BYTES),
             file,
             size_bytes: bytes.end,
-            base_offset: offsets.start,
-            next_offset: offsets.start,
             end_offset: offsets.end,
-            epochs: ExpectedEpochs::default(),
-            doubts_epochs: false,
-            last_epoch: None,
+            judge: BatchJudge::new(offsets.clone()).in_segment(offsets.start),
         }
     }
 
     /// Also compares the leader epochs of the batches with these.
     pub(crate) fn with_epochs(self, epochs: ExpectedEpochs) -> Self {
-        let last_epoch = if self.position() == 0 {
-            epochs.before
+        let epochs = if self.position() == 0 {
+            epochs
         } else {
-            None
+            epochs.without_predecessor()
         };
+
         Self {
-            epochs,
-            last_epoch,
+            judge: self.judge.with_epochs(epochs),
             ..self
         }
     }
@@ -138,39 +125,60 @@ impl SegmentScan {
         self.walk.position()
     }
 
+    /// The offset after the last intact batch.
     pub(crate) fn next_offset(&self) -> Offset {
-        self.next_offset
+        self.judge.remaining_offsets().start
     }
 
     pub(crate) fn is_at_end(&self) -> bool {
         self.walk.position() >= self.size_bytes
     }
 
-    /// Returns the header of the current batch if that is intact. `None` at the end, and at damage.
-    pub(crate) fn intact_batch(&mut self) -> io::Result<Option<BatchHeader>> {
-        let Some(header) = self.walk.header()? else {
-            return Ok(None);
-        };
+    /// Whether the log lists another leader epoch at the offset of a batch.
+    pub(crate) fn differs_in_epoch(&self, header: &BatchHeader) -> bool {
+        self.judge.differs_in_epoch(header)
+    }
 
-        let position = self.walk.position();
-        let is_in_order = header.base_offset >= self.next_offset.0;
-        let fits_index = header.last_offset() - self.base_offset.0 <= RELATIVE_MAX
-            && position <= RELATIVE_MAX.unsigned_abs();
-        if !is_in_order || !fits_index {
-            return Ok(None);
+    /// Judges the bytes at the current position.
+    pub(crate) fn current(&mut self) -> io::Result<Found> {
+        if self.is_at_end() {
+            return Ok(Found::End);
         }
 
-        let has_right_crc = if header.size_bytes() <= SMALL_BYTES {
-            self.walk.batch(&header)?.is_some_and(crc_is_right)
-        } else {
-            // A damaged length must not decide how much memory is taken.
-            has_right_crc(&*self.file, position, &header)?
+        let is_beyond_index = self.position() > RELATIVE_MAX.unsigned_abs();
+        let header = match self.walk.header()? {
+            Some(header) if !is_beyond_index => header,
+            _ => return Ok(Found::Damaged(BatchDamage::Header, None)),
         };
 
-        let is_intact = has_right_crc
-            && !self.has_raised_offset(&header)?
-            && !self.has_damaged_epoch(&header)?;
-        Ok(is_intact.then_some(header))
+        let checksum = self.checksum(&header)?;
+        let successor = if self.judge.needs_successor(&header) {
+            self.successor(&header)?
+        } else {
+            Successor::Unknown
+        };
+
+        Ok(match self.judge.judge(&header, checksum, successor) {
+            Verdict::Intact | Verdict::AfterGap | Verdict::Unconfirmed => Found::Intact(header),
+            Verdict::Damaged(damage) => Found::Damaged(damage, Some(header)),
+        })
+    }
+
+    /// Returns the header of the current batch if that is intact. `None` at the end, and at damage.
+    pub(crate) fn intact_batch(&mut self) -> io::Result<Option<BatchHeader>> {
+        Ok(match self.current()? {
+            Found::Intact(header) => Some(header),
+            Found::End | Found::Damaged(..) => None,
+        })
+    }
+
+    /// Like [`Self::intact_batch`], but damage is an error of the kind [`io::ErrorKind::InvalidData`].
+    pub(crate) fn required_batch(&mut self) -> io::Result<Option<BatchHeader>> {
+        match self.current()? {
+            Found::End => Ok(None),
+            Found::Intact(header) => Ok(Some(header)),
+            Found::Damaged(damage, _) => Err(damage_error(self.position(), damage)),
+        }
     }
 
     /// Returns the bytes of the current batch, which is intact.
@@ -182,23 +190,14 @@ impl SegmentScan {
 
     /// Moves past an intact batch.
     pub(crate) fn advance(&mut self, header: &BatchHeader) {
-        self.doubts_epochs = self.differs_in_epoch(header);
-        self.last_epoch = Some(header.partition_leader_epoch);
-        self.next_offset = Offset(header.last_offset() + 1);
+        self.judge.pass(header);
         self.walk.advance(header);
     }
 
     /// Moves past the damage at the current position, if an intact batch follows it.
     pub(crate) fn skip_to_next_batch(&mut self) -> io::Result<Option<CorruptRange>> {
-        let start = self.walk.position();
-        let end_offset = self
-            .end_offset
-            .min(Offset(self.base_offset.0.saturating_add(RELATIVE_MAX + 1)));
-        let found = find_valid_batch(
-            &self.file,
-            start + 1..self.size_bytes,
-            &(self.next_offset..end_offset),
-        )?;
+        let bytes = self.position() + 1..self.size_bytes;
+        let found = find_valid_batch(&self.file, bytes, &self.judge.remaining_offsets())?;
         Ok(found.map(|found| self.skip_to(found.position, Offset(found.header.base_offset))))
     }
 
@@ -209,73 +208,52 @@ impl SegmentScan {
             .unwrap_or_else(|| self.skip_to(self.size_bytes, self.end_offset)))
     }
 
-    fn skip_to(&mut self, position: u64, offset: Offset) -> CorruptRange {
+    /// Continues with the batch at `position`, which should have `offset`. Returns what lies before it.
+    pub(crate) fn skip_to(&mut self, position: u64, offset: Offset) -> CorruptRange {
         let skipped = CorruptRange {
-            bytes: self.walk.position()..position,
-            offsets: self.next_offset..offset,
+            bytes: self.position()..position,
+            offsets: self.next_offset()..offset,
         };
-        self.walk.seek(position);
-        self.next_offset = offset;
 
+        self.walk.seek(position);
+        self.judge.skip_to(offset);
         skipped
     }
 
-    /// Whether a batch begins after a gap, and overlaps what follows although it would fit before that.
-    fn has_raised_offset(&mut self, header: &BatchHeader) -> io::Result<bool> {
-        if header.base_offset == self.next_offset.0 {
-            return Ok(false);
+    fn checksum(&mut self, header: &BatchHeader) -> io::Result<Checksum> {
+        if header.size_bytes() <= SMALL_BYTES {
+            return Ok(self
+                .walk
+                .batch(header)?
+                .map_or(Checksum::Wrong, Checksum::of));
         }
 
-        let following = self
-            .header_after(header)?
-            .map_or(self.end_offset.0, |next| next.base_offset);
-        let earliest_last_offset = self.next_offset.0 + i64::from(header.last_offset_delta);
-        Ok(earliest_last_offset < following && following <= header.last_offset())
-    }
-
-    /// Whether a batch has another epoch than the log says, while its neighbours do not. The list of epochs has no
-    /// checksum either, so a batch whose epoch is in order with theirs is intact.
-    fn has_damaged_epoch(&mut self, header: &BatchHeader) -> io::Result<bool> {
-        if self.doubts_epochs || !self.differs_in_epoch(header) {
-            return Ok(false);
+        // A damaged length must not decide how much memory is taken.
+        if has_right_crc(&*self.file, self.position(), header)? {
+            Ok(Checksum::Right)
+        } else {
+            Ok(Checksum::Wrong)
         }
-
-        let next = self.header_after(header)?;
-        if next.is_some_and(|next| self.differs_in_epoch(&next)) {
-            return Ok(false);
-        }
-
-        // Entries of the list stand for the neighbours that are unknown.
-        let begun = self.epochs.begun_count(header.base_offset);
-        let listed = |at: usize| self.epochs.listed[at.min(self.epochs.listed.len() - 1)].0.0;
-        let is_last = self.position() + header.size_bytes() as u64 >= self.size_bytes;
-        let next_epoch = match next {
-            Some(next) => Some(next.partition_leader_epoch),
-            None if is_last => self.epochs.after,
-            None => None,
-        };
-
-        let lowest = self
-            .last_epoch
-            .unwrap_or_else(|| listed(begun.saturating_sub(2)));
-        let highest = next_epoch.unwrap_or_else(|| listed(begun));
-        Ok(!(lowest..=highest).contains(&header.partition_leader_epoch))
     }
 
-    /// Whether the log lists another leader epoch at the offset of a batch.
-    pub(crate) fn differs_in_epoch(&self, header: &BatchHeader) -> bool {
-        const UNKNOWN_EPOCH: i32 = -1;
-        let Some(expected) = self.epochs.at(header.base_offset) else {
-            return false;
-        };
-        header.partition_leader_epoch != UNKNOWN_EPOCH && header.partition_leader_epoch != expected
-    }
-
-    fn header_after(&mut self, header: &BatchHeader) -> io::Result<Option<BatchHeader>> {
-        let position = self.walk.position();
+    fn successor(&mut self, header: &BatchHeader) -> io::Result<Successor> {
+        let position = self.position();
         self.walk.advance(header);
+        let is_last = self.is_at_end();
         let next = self.walk.header();
         self.walk.seek(position);
-        next
+
+        match next {
+            Ok(Some(next)) => Ok(Successor::Batch(next)),
+            Ok(None) if is_last => Ok(Successor::EndOfSegment),
+            // A message of an old format is reported when the scan gets there.
+            Err(error) if error.kind() != io::ErrorKind::Unsupported => Err(error),
+            Ok(None) | Err(_) => Ok(Successor::Unknown),
+        }
     }
+}
+
+/// The error for damage at the byte `position` of a segment.
+pub(crate) fn damage_error(position: u64, damage: BatchDamage) -> io::Error {
+    invalid_batch(format!("the batch at byte {position} is damaged: {damage}"))
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dohle_model::{LeaderEpoch, Offset};
-use dohle_protocol::record_batch::{BatchHeader, crc_is_right};
+use dohle_protocol::record_batch::BatchHeader;
 use dohle_protocol::stored_batch::{check_records, is_old_message, old_message_size};
 use dohle_protocol::transactions::TransactionMarker;
 use dohle_seams::{Disk, DiskFile, OpenMode};
@@ -18,11 +18,11 @@ use super::{CheckContext, CheckedAmount, Finding, StoredLog};
 use crate::directory::partition_metadata;
 use crate::folder::{base_offset_of, is_damaged_tail};
 use crate::gaps::{follows_gap, is_beyond_index};
+use crate::judge::{BatchDamage, ExpectedEpochs};
 use crate::leader_epochs::LeaderEpochs;
 use crate::producers;
-use crate::recovery::batch_search::{FoundBatch, SMALL_BYTES, find_valid_batch, has_right_crc};
-use crate::segment::RELATIVE_MAX;
-use crate::segment::batch_walk::{BatchWalk, SWEEP_BYTES};
+use crate::segment::batch_walk::{BatchWalk, LOOKUP_BYTES, SWEEP_BYTES};
+use crate::segment::{Found, RELATIVE_MAX, SegmentScan};
 
 /// How many findings of one segment are listed.
 const FINDINGS_MAX: usize = 100;
@@ -67,6 +67,7 @@ struct LogCheck<'a> {
 struct ScanState {
     verified: CheckedAmount,
     next_offset: Offset,
+    last_batch: Option<BatchHeader>,
     transactions: Transactions,
     /// Whether there is a gap between two offsets that no damage explains. Compaction leaves such gaps.
     has_gaps: bool,
@@ -76,8 +77,8 @@ struct ScanState {
     has_wrong_epoch: bool,
 }
 
-/// A segment that is being read.
-struct SegmentScan<'a> {
+/// The findings of a segment that is being read.
+struct SegmentReport<'a> {
     path: PathBuf,
     file: Arc<dyn DiskFile>,
     size: u64,
@@ -132,6 +133,7 @@ impl LogCheck<'_> {
                 ..CheckedAmount::default()
             },
             next_offset: start,
+            last_batch: None,
             transactions: Transactions::new(&**self.disk, self.folder, start),
             has_gaps: false,
             gap_between: None,
@@ -330,7 +332,7 @@ impl LogCheck<'_> {
         let end = Offset(base.0.saturating_add(RELATIVE_MAX + 1))
             .min(next_base.unwrap_or(Offset(i64::MAX)));
 
-        let mut reading = SegmentScan {
+        let mut reading = SegmentReport {
             path: path.to_owned(),
             file: Arc::clone(&file),
             size,
@@ -355,50 +357,44 @@ impl LogCheck<'_> {
         reading.state.verified.segments += 1;
         reading.state.verified.bytes += size;
 
+        let after = next_base.and_then(|next_base| self.first_header(next_base));
+        let mut expected = ExpectedEpochs::new(epochs.to_vec(), reading.state.last_batch, after);
+        if self.context.is_running || !self.context.is_clean {
+            expected = expected.possibly_outdated();
+        }
+
+        let known_end = next_base.unwrap_or_else(|| self.known_log_end(base));
+        let mut scan = SegmentScan::new(file, 0..size, base..known_end).with_epochs(expected);
+
         let mut epochs = EpochCheck::new(epochs, self.context);
-        let mut walk = BatchWalk::new(file, 0, size, SWEEP_BYTES);
         let mut reported = 0;
         loop {
-            if walk.position() - reported >= PROGRESS_BYTES {
-                progress(walk.position() - reported);
-                reported = walk.position();
+            if scan.position() - reported >= PROGRESS_BYTES {
+                progress(scan.position() - reported);
+                reported = scan.position();
             }
 
-            let header = match walk.header() {
-                Ok(Some(header)) => Some(header),
-                Ok(None) if walk.position() == size => break,
-                Ok(None) => None,
+            let header = match scan.current() {
+                Ok(Found::End) => break,
+                Ok(Found::Intact(header)) => header,
+                Ok(Found::Damaged(damage, header)) => {
+                    indexes.ignore();
+                    if reading.skip_damage(&mut scan, damage, header, &self.context)? {
+                        continue;
+                    }
+                    break;
+                }
                 Err(error) if error.kind() == io::ErrorKind::Unsupported => {
                     indexes.ignore();
-                    let next = reading.skip_old_messages(walk.position())?;
-                    walk.seek(next);
+                    let next = reading.skip_old_messages(scan.position())?;
+                    scan.skip_to(next, reading.state.next_offset);
                     continue;
                 }
                 Err(error) => return Err(error),
             };
 
-            let is_right = match &header {
-                None => false,
-                Some(header) if header.size_bytes() <= SMALL_BYTES => {
-                    walk.batch(header)?.is_some_and(crc_is_right)
-                }
-                Some(header) => has_right_crc(&*reading.file, walk.position(), header)?,
-            };
-
-            let header = match header {
-                Some(header) if is_right => header,
-                damaged => {
-                    indexes.ignore();
-                    match reading.skip_damage(walk.position(), damaged, &self.context)? {
-                        Some(next) => walk.seek(next),
-                        None => break,
-                    }
-                    continue;
-                }
-            };
-
-            let position = walk.position();
-            let batch = walk.batch(&header)?.unwrap_or_default();
+            let position = scan.position();
+            let batch = scan.bytes(&header)?;
             reading.check_batch(position, &header, batch);
 
             let marker = if header.is_control() {
@@ -416,7 +412,7 @@ impl LogCheck<'_> {
                 reading.report(finding);
             }
 
-            walk.advance(&header);
+            scan.advance(&header);
         }
 
         progress(size.saturating_sub(reported));
@@ -432,6 +428,25 @@ impl LogCheck<'_> {
             .leave_segment(&**self.disk, path, &mut |finding| findings.push(finding))?;
 
         Ok(findings)
+    }
+
+    /// The header with which the segment at `base` begins. `None` if it cannot be read, which its own check reports.
+    fn first_header(&self, base: Offset) -> Option<BatchHeader> {
+        let path = self.folder.join(format!("{:020}.log", base.0));
+        let file = self.disk.open(&path, OpenMode::Read).ok()?;
+        let size = file.size_bytes().ok()?;
+        BatchWalk::new(file, 0, size, LOOKUP_BYTES).header().ok()?
+    }
+
+    /// Where the last segment, which begins at `base`, ends according to a clean shutdown. Otherwise the largest
+    /// offset.
+    fn known_log_end(&self, base: Offset) -> Offset {
+        let context = &self.context;
+        if context.is_clean && !context.is_running && context.recovery_point > base {
+            context.recovery_point
+        } else {
+            Offset(i64::MAX)
+        }
     }
 }
 
@@ -462,92 +477,78 @@ fn cannot_be_read(offsets: &Range<Offset>) -> String {
     }
 }
 
-impl SegmentScan<'_> {
+impl SegmentReport<'_> {
     fn report(&mut self, finding: Finding) {
         self.findings.push(finding);
     }
 
-    /// Checks a batch with a correct CRC.
+    /// Checks the records of an intact batch.
     fn check_batch(&mut self, position: u64, header: &BatchHeader, batch: &[u8]) {
-        let first = Offset(header.base_offset);
-        let last = Offset(header.last_offset());
-        let expected = self.state.next_offset;
-        let found = |problem: String, consequence: String| {
-            Finding::new(&self.path, problem, consequence)
-                .at(position)
-                .starting_at(first)
-        };
+        let offsets = Offset(header.base_offset)..Offset(header.last_offset() + 1);
 
-        if first < expected || last >= self.offsets.end {
-            let problem = format!(
-                "the batch does not fit between offset {expected} and {}",
-                self.offsets.end
-            );
-            let finding = found(
-                problem,
-                "it may be returned under a wrong offset, or not at all".to_owned(),
-            );
-            self.report(finding);
-        } else if let Err(error) = check_records(batch) {
-            let finding = found(error.to_string(), cannot_be_read(&(first..last.plus(1))));
-            self.report(finding);
+        if let Err(error) = check_records(batch) {
+            let finding = Finding::new(&self.path, error.to_string(), cannot_be_read(&offsets));
+            self.report(finding.at(position).starting_at(offsets.start));
         }
 
-        self.state.has_gaps |= follows_gap(header, expected);
-        self.state.next_offset = last.plus(1).min(self.offsets.end).max(self.offsets.start);
+        self.state.has_gaps |= follows_gap(header, self.state.next_offset);
+        self.state.next_offset = offsets.end;
+        self.state.last_batch = Some(*header);
         self.state.verified.batches += 1;
         self.state.verified.records += u64::try_from(header.record_count).unwrap_or(0);
     }
 
-    /// Reports the damage at `position`, and returns the position of the next valid batch. `header` is that of a batch
-    /// with a wrong CRC.
+    /// Reports the damage at the position of `scan`, and moves that to the next valid batch. Returns whether there is
+    /// one. `header` is that of the damaged batch, if it has one.
     fn skip_damage(
         &mut self,
-        position: u64,
+        scan: &mut SegmentScan,
+        damage: BatchDamage,
         header: Option<BatchHeader>,
         context: &CheckContext,
-    ) -> io::Result<Option<u64>> {
-        let expected = self.state.next_offset;
-        let next = find_valid_batch(
-            &self.file,
-            position + 1..self.size,
-            &(expected..self.offsets.end),
-        )?;
+    ) -> io::Result<bool> {
+        let position = scan.position();
+        let expected = scan.next_offset();
+        let skipped = scan.skip_to_next_batch()?;
 
-        if next.is_none() && self.is_last && context.is_running {
+        if skipped.is_none() && self.is_last && context.is_running {
             // The node is writing here.
-            return Ok(None);
+            return Ok(false);
         }
 
         self.state.transactions.forget();
 
-        let end = next.map_or(self.size, |next| next.position);
+        let end = skipped.as_ref().map_or(self.size, |it| it.bytes.end);
         let is_one_batch =
             header.is_some_and(|header| position + header.size_bytes() as u64 == end);
         let problem = if is_one_batch {
-            "the CRC of the batch is wrong".to_owned()
-        } else if next.is_none() && is_zero(&*self.file, position..end)? {
+            damage.to_string()
+        } else if skipped.is_none() && is_zero(&*self.file, position..end)? {
             format!("the last {} bytes are zeros", end - position)
-        } else if next.is_none()
-            && header.is_none()
-            && end - position < BatchHeader::SIZE_BYTES as u64
-        {
+        } else if skipped.is_none() && end - position < BatchHeader::SIZE_BYTES as u64 {
             "the last batch is incomplete".to_owned()
         } else {
             format!("{} bytes contain no valid batch", end - position)
         };
 
-        let will_be_cut =
+        // A start does not judge leader epochs.
+        let is_seen_at_start = damage != BatchDamage::LeaderEpoch;
+        let is_unsynced =
             !context.is_clean && !context.is_running && expected >= context.recovery_point;
-        let consequence = match next {
-            None if self.is_last => "the next start removes them from the log".to_owned(),
-            Some(_) if will_be_cut => {
-                "the next start ends the log here, and sets the rest aside in a file that ends in .damaged".to_owned()
-            }
-            next => {
-                let lost = expected..next.map_or(self.offsets.end, |next| Offset(next.header.base_offset));
-                if lost.is_empty() { "no record is affected".to_owned() } else { cannot_be_read(&lost) }
-            }
+        let lost_end = match (&skipped, header) {
+            (Some(skipped), _) => skipped.offsets.end,
+            (None, Some(header)) if !is_seen_at_start => Offset(header.last_offset() + 1),
+            (None, _) => self.offsets.end,
+        };
+
+        let consequence = if is_seen_at_start && skipped.is_none() && self.is_last {
+            "the next start removes them from the log".to_owned()
+        } else if is_seen_at_start && skipped.is_some() && is_unsynced {
+            "the next start ends the log here, and sets the rest aside in a file that ends in .damaged".to_owned()
+        } else if lost_end <= expected {
+            "no record is affected".to_owned()
+        } else {
+            cannot_be_read(&(expected..lost_end))
         };
 
         self.report(
@@ -556,14 +557,12 @@ impl SegmentScan<'_> {
                 .starting_at(expected),
         );
 
-        if let Some(FoundBatch { header, .. }) = next {
-            // This gap is not one of compaction.
-            self.state.next_offset = Offset(header.base_offset);
-        } else if !self.is_last {
-            self.state.next_offset = self.offsets.end;
+        // This gap is not one of compaction.
+        if skipped.is_some() || !self.is_last || !is_seen_at_start {
+            self.state.next_offset = lost_end;
         }
 
-        Ok(next.map(|next| next.position))
+        Ok(skipped.is_some())
     }
 
     /// Reports the messages of formats 0 and 1 that begin at `position`, and returns the position after them.

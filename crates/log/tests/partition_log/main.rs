@@ -7,6 +7,7 @@ mod cutting;
 mod damage;
 mod files;
 mod gaps;
+mod judge;
 mod listing;
 mod lives;
 mod producer_budget;

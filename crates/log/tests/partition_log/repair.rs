@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use dohle_config::TopicConfig;
 use dohle_log::{
-    DamageKind, IntactRecords, LogDirectory, MetaProperties, OpenOptions, PartitionLog, ReadError,
-    RebuiltFiles, RepairStep, SetAsideCause, Waiting,
+    CompactionError, DamageKind, IntactRecords, LogCopy, LogDirectory, MetaProperties, OpenOptions,
+    PartitionLog, ReadError, RebuiltFiles, RepairStep, SetAsideCause, Waiting,
 };
 use dohle_model::{DirectoryId, LeaderEpoch, Offset, Uuid};
 use dohle_protocol::compression::Compression;
@@ -16,6 +16,7 @@ use dohle_protocol::validation::ValidatedBatch;
 use dohle_seams::simulated::SimulatedDisk;
 use dohle_seams::{Disk, OpenMode};
 
+use crate::compaction::{BUFFER_BYTES, compact, compacted};
 use crate::support::*;
 
 /// Five segments. A batch has three records.
@@ -87,7 +88,7 @@ fn damage(log: &PartitionLog) -> Vec<(DamageKind, Range<i64>)> {
 }
 
 /// Returns whether it has rebuilt a derived file.
-fn check(log: &mut PartitionLog) -> bool {
+pub(crate) fn check(log: &mut PartitionLog) -> bool {
     let mut offset = Offset(0);
     let mut has_rebuilt = false;
     while let Some(mut check) = log.begin_check(offset).unwrap() {
@@ -206,6 +207,35 @@ fn flipped_bit_in_any_field_costs_only_its_batch_and_is_repaired() {
             );
         }
     }
+}
+
+#[test]
+fn segment_that_cannot_be_opened_is_damaged_until_it_can_and_is_never_replaced() {
+    let (_, healthy) = filled();
+    let (disk, mut log) = filled();
+    let file = path(&segment_names(&disk)[1]);
+    disk.set_forbidden(&file, true);
+    disk.set_forbidden(
+        &path(&segment_names(&disk)[2]).with_extension("index"),
+        true,
+    );
+
+    assert!(check(&mut log), "the index is rebuilt");
+    assert_eq!(damage(&log), [(DamageKind::Unreadable, 36..72)]);
+    assert_only_holes_fail(&log);
+    assert!(repair(&disk, &mut log, &healthy).is_err());
+
+    log.close().unwrap();
+    let mut log = reopen(&disk, true);
+    assert_eq!(damage(&log), [(DamageKind::Unreadable, 36..72)]);
+    assert!(log.reader().unopened_segments()[0].error.is_some());
+
+    disk.set_forbidden(&file, false);
+    assert!(log.reader().unopened_segments()[0].error.is_none());
+
+    check(&mut log);
+    assert!(damage(&log).is_empty() && log.reader().unopened_segments().is_empty());
+    assert_eq!(all_records(&log), all_records(&healthy));
 }
 
 #[test]
@@ -377,6 +407,37 @@ fn check_rebuilds_each_index_that_is_missing_or_has_a_flipped_bit() {
             );
         }
     }
+}
+
+#[test]
+fn damaged_index_of_aborted_transactions_is_neither_compacted_by_nor_copied() {
+    let disk = disk(1);
+    let mut log = with_aborted_transactions(&disk);
+    let name = names(&disk)
+        .into_iter()
+        .find(|name| name.ends_with(".txnindex"))
+        .unwrap();
+    disk.flip_bit(&path(&name), 9);
+
+    log.update_config(Arc::new(compacted()));
+    flush(&mut log);
+    let compacted = compact(&mut log, &disk, BUFFER_BYTES, NOW);
+    assert!(
+        matches!(compacted, Err(CompactionError::Damaged { .. })),
+        "{compacted:?}"
+    );
+
+    let part = log.reader().sealed_segment(Offset(base_of(&name))).unwrap();
+    assert!(part.end().is_err());
+
+    let folder = "/elsewhere/orders-0";
+    disk.create_directories(folder.as_ref()).unwrap();
+    let source = log.copy_source(NOW);
+    let mut copy = LogCopy::new(&source, folder.into());
+    assert!(copy.advance(&source, usize::MAX).is_err());
+
+    assert!(check(&mut log));
+    assert!(part.end().is_ok() && copy.advance(&source, usize::MAX).is_ok());
 }
 
 #[test]

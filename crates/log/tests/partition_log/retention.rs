@@ -1,19 +1,18 @@
 //! Tests of retention, and of reading during it.
 
-use dohle_config::{CleanupPolicy, TopicConfig};
-use dohle_log::{PartitionLog, ReadError, Waiting};
-use dohle_model::Offset;
-use dohle_seams::Disk;
+use std::sync::Arc;
 
+use dohle_config::{CleanupPolicy, TopicConfig};
+use dohle_log::{Expiry, OpenOptions, PartitionLog, ReadError, Waiting};
+use dohle_model::Offset;
+use dohle_seams::simulated::SimulatedDisk;
+use dohle_seams::{Disk, OpenMode};
+
+use crate::repair::check;
 use crate::support::*;
 
 /// Ten segments of twelve batches and thirty-six records; records of segment `n` have the timestamp `NOW + n`.
-fn aged(
-    config: TopicConfig,
-) -> (
-    std::sync::Arc<dohle_seams::simulated::SimulatedDisk>,
-    PartitionLog,
-) {
+fn aged(config: TopicConfig) -> (Arc<SimulatedDisk>, PartitionLog) {
     let disk = disk(1);
     let mut log = PartitionLog::open(options(&disk, config)).unwrap();
     for segment in 0..10 {
@@ -191,4 +190,130 @@ fn log_is_unchanged_by_a_restart_after_retention() {
     let log = open(&disk);
     assert_eq!(all_records(&log), expected);
     assert!(!names(&disk).iter().any(|name| name.ends_with(".deleted")));
+}
+
+const FIRST_TIME_INDEX: &str = "00000000000000000000.timeindex";
+/// The age of the records in the batches of the first segment. The newest batch is not the last one.
+const AGES_MS: [i64; 9] = [2000, 1900, 1800, 1700, 1600, 1500, 10, 1400, 1300];
+
+/// A closed log whose first segment has [`AGES_MS`], and is sealed or active.
+fn closed_with_one_young_batch(is_sealed: bool) -> Arc<SimulatedDisk> {
+    let disk = disk(1);
+    let mut log = open(&disk);
+    for age_ms in AGES_MS {
+        append(&mut log, &Sent::at(&[NOW - age_ms; 3]), 0).unwrap();
+    }
+
+    if is_sealed {
+        log.roll(NOW).unwrap();
+        append(&mut log, &Sent::at(&[NOW - 1200]), 0).unwrap();
+    }
+
+    log.close().unwrap();
+    disk
+}
+
+fn reopen_with_retention(disk: &Arc<SimulatedDisk>) -> PartitionLog {
+    let config = TopicConfig {
+        retention_ms: 1000,
+        ..config()
+    };
+
+    PartitionLog::open(OpenOptions {
+        clean_shutdown: true,
+        ..options(disk, config)
+    })
+    .unwrap()
+}
+
+/// Applies the retention, and returns whether it has emptied the log.
+fn expires_at(log: &mut PartitionLog, now_ms: i64) -> bool {
+    let end = log.reader().log_end_offset();
+    log.delete_old_segments(end, now_ms).unwrap();
+
+    assert!([0, end.0].contains(&start(log)));
+    start(log) == end.0
+}
+
+#[test]
+fn time_index_that_has_lost_any_end_expires_no_young_record() {
+    for is_sealed in [true, false] {
+        let intact = closed_with_one_young_batch(is_sealed);
+        let size = intact.read_to_end(&path(FIRST_TIME_INDEX)).unwrap().len();
+
+        for kept in 0..size {
+            let disk = intact.snapshot();
+            disk.open(&path(FIRST_TIME_INDEX), OpenMode::ReadWrite)
+                .unwrap()
+                .set_size(kept as u64)
+                .unwrap();
+
+            let mut log = reopen_with_retention(&disk);
+            assert!(!expires_at(&mut log, NOW), "{kept} bytes, {is_sealed}");
+            assert!(
+                expires_at(&mut log, NOW + 1000),
+                "{kept} bytes, {is_sealed}"
+            );
+        }
+    }
+}
+
+#[test]
+fn flipped_bit_in_a_time_index_neither_expires_young_records_nor_keeps_old_ones() {
+    for is_sealed in [true, false] {
+        let intact = closed_with_one_young_batch(is_sealed);
+        let size = intact.read_to_end(&path(FIRST_TIME_INDEX)).unwrap().len();
+
+        for position in 0..size {
+            let disk = intact.snapshot();
+            disk.flip_bit(&path(FIRST_TIME_INDEX), position);
+
+            let mut log = reopen_with_retention(&disk);
+            assert!(!expires_at(&mut log, NOW), "byte {position}, {is_sealed}");
+
+            check(&mut log);
+            assert!(
+                expires_at(&mut log, NOW + 1000),
+                "byte {position}, {is_sealed}"
+            );
+        }
+    }
+}
+
+#[test]
+fn segment_whose_age_cannot_be_verified_stops_retention_and_is_named() {
+    let file = path("00000000000000000000.log");
+    let mishaps: [&dyn Fn(&SimulatedDisk); 4] = [
+        &|disk| disk.set_forbidden(&file, true),
+        &|disk| disk.break_file(&file),
+        &|disk| disk.remove_file(&file).unwrap(),
+        &|disk| disk.flip_bit(&file, disk.read_to_end(&file).unwrap().len() - 1),
+    ];
+
+    for mishap in mishaps {
+        let disk = closed_with_one_young_batch(true);
+        let mut log = reopen_with_retention(&disk);
+        mishap(&disk);
+
+        let now_ms = NOW + 1000;
+        let ages = log.age_check(Expiry::BySizeAndAge { now_ms }).unwrap();
+        assert_eq!(ages.run(), Some(Offset(0)));
+        assert!(!expires_at(&mut log, now_ms));
+
+        // A known hole goes with the next segment, but not before its own known records have expired.
+        check(&mut log);
+        assert!(!expires_at(&mut log, NOW));
+        assert!(expires_at(&mut log, now_ms));
+    }
+}
+
+#[test]
+fn zeros_after_the_last_batch_do_not_stop_retention() {
+    let disk = closed_with_one_young_batch(true);
+    let file = disk
+        .open(&path("00000000000000000000.log"), OpenMode::ReadWrite)
+        .unwrap();
+    file.set_size(file.size_bytes().unwrap() + 500).unwrap();
+
+    assert!(expires_at(&mut reopen_with_retention(&disk), NOW + 1000));
 }

@@ -6,7 +6,10 @@ mod tests;
 
 use std::ops::Range;
 
-use dohle_log::{batch_headers, shows_compaction};
+use dohle_log::{
+    BatchDamage, JudgedBatch, Verdict, batch_headers, judge_batches, judge_headers,
+    shows_compaction,
+};
 use dohle_model::{LeaderEpoch, Offset};
 use dohle_protocol::mirrors::MirrorFailureCause;
 use dohle_protocol::record_batch::{BatchError, BatchHeader, crc_is_right};
@@ -278,7 +281,9 @@ pub(super) fn is_same_batch(own: &BatchHeader, fetched: &BatchHeader, is_compact
 
 /// Whether `records` begin with a whole batch whose checksum is wrong.
 pub(super) fn begins_with_corrupt_batch(records: &[u8]) -> bool {
-    matches!(BatchHeader::decode_complete(records), Ok(Some(header)) if !crc_is_right(&records[..header.size_bytes()]))
+    judge_batches(records, Offset(0)..Offset(i64::MAX))
+        .next()
+        .is_some_and(|first| first.verdict == Verdict::Damaged(BatchDamage::Checksum))
 }
 
 /// Why the next fetched bytes cannot be appended.
@@ -292,83 +297,94 @@ pub enum BatchObstacle {
     Malformed,
 }
 
-/// Returns the size in bytes of the whole batches at the start of `records` that may follow a log that ends at `end`,
-/// and what is wrong with the next one. The first batch may begin before `end`. The log verifies the checksums.
+/// The batches at the start of a response that may follow the log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct AcceptableBatches {
+    /// The size of the batches in bytes.
+    pub size_bytes: usize,
+    /// The position of the last of them, if it begins after a gap and nothing confirms its offset.
+    pub unconfirmed_position: Option<usize>,
+    /// What is wrong with the bytes after them.
+    pub obstacle: Option<BatchObstacle>,
+}
+
+/// Finds the whole batches at the start of `records` that may follow a log that ends at `end`. The first batch may
+/// begin before `end`. The log verifies the checksums.
 #[must_use]
 pub fn inspect_batches(
     records: &[u8],
     mut end: Offset,
     source_end: Offset,
     base_epoch: LeaderEpoch,
-) -> (usize, Option<BatchObstacle>) {
-    let mut size_bytes = 0;
+) -> AcceptableBatches {
+    let mut accepted = AcceptableBatches::default();
     let mut first = None;
-    let obstacle = loop {
-        let header = match BatchHeader::decode_complete(&records[size_bytes..]) {
-            Ok(Some(header)) => header,
-            Ok(None) => break None,
-            Err(BatchError::Magic(0 | 1)) => {
-                let next = old_messages_end(&records[size_bytes..]).filter(|next| *next > end);
-                break Some(next.map_or(BatchObstacle::Malformed, BatchObstacle::OldFormat));
-            }
-            Err(_) => break Some(BatchObstacle::Malformed),
-        };
-
-        let base_min = if size_bytes == 0 { 0 } else { end.0 };
-        let is_possible = (base_min..OFFSET_MAX).contains(&header.base_offset)
-            && (0..i32::MAX).contains(&header.last_offset_delta)
-            && (0..=header.last_offset_delta + 1).contains(&header.record_count)
-            && header.last_offset() >= end.0;
-
-        // No checksum covers the offset, and one that is too high would make the log skip all records up to it.
-        let is_misplaced = || {
-            let next = BatchHeader::decode(&records[size_bytes + header.size_bytes()..]);
-            header.base_offset >= source_end.0
-                || next.is_ok_and(|next| next.base_offset <= header.last_offset())
-        };
-
-        if !is_possible || (header.base_offset > end.0 && is_misplaced()) {
-            break Some(BatchObstacle::Malformed);
-        }
-        if header.partition_leader_epoch >= base_epoch.0 {
-            break Some(BatchObstacle::LateEpoch);
+    for batch in judge_headers(records, end..source_end) {
+        accepted.obstacle = obstacle_of(&batch, source_end, base_epoch);
+        if accepted.obstacle.is_some() {
+            return accepted;
         }
 
         // Each new epoch and each distant offset costs a file, so one append takes only a few of them.
-        let (offset, epoch) =
-            *first.get_or_insert((header.last_offset(), header.partition_leader_epoch));
-        if header.last_offset() - offset > i64::from(i32::MAX)
-            || header.partition_leader_epoch.abs_diff(epoch) > EPOCHS_AT_ONCE
+        let header = batch.header;
+        let first = first.get_or_insert(header);
+        let epoch_count = header
+            .partition_leader_epoch
+            .abs_diff(first.partition_leader_epoch);
+        if header.last_offset() - first.last_offset() > i64::from(i32::MAX)
+            || epoch_count > EPOCHS_AT_ONCE
         {
-            break None;
+            return accepted;
         }
 
-        size_bytes += header.size_bytes();
+        accepted.size_bytes = batch.bytes().end;
+        accepted.unconfirmed_position =
+            (batch.verdict == Verdict::Unconfirmed).then_some(batch.position);
         end = Offset(header.last_offset() + 1);
+    }
+
+    let rest = &records[accepted.size_bytes..];
+    accepted.obstacle = match BatchHeader::decode_complete(rest) {
+        Ok(_) => None,
+        Err(BatchError::Magic(0 | 1)) => {
+            let next = old_messages_end(rest).filter(|next| *next > end);
+            Some(next.map_or(BatchObstacle::Malformed, BatchObstacle::OldFormat))
+        }
+        Err(_) => Some(BatchObstacle::Malformed),
     };
 
-    (size_bytes, obstacle)
+    accepted
 }
 
-/// The last batch among the first `size_bytes` of `records`, with its position, if it leaves a gap and no header
-/// follows it. Nothing then shows whether its offset is right. The log ends at `end`.
-pub(super) fn doubtful_batch(
-    records: &[u8],
-    size_bytes: usize,
-    mut end: Offset,
-) -> Option<(usize, BatchHeader)> {
-    let mut last = None;
-    for header in batch_headers(&records[..size_bytes]) {
-        last = (header.base_offset > end.0).then_some(header);
-        end = Offset(header.last_offset() + 1);
-    }
+/// What keeps a mirror from storing a batch of a source whose records end at `source_end`.
+fn obstacle_of(
+    batch: &JudgedBatch,
+    source_end: Offset,
+    base_epoch: LeaderEpoch,
+) -> Option<BatchObstacle> {
+    let header = &batch.header;
+    let is_in_place = match batch.verdict {
+        Verdict::Intact | Verdict::AfterGap => true,
+        // An offset that is too high would make the log skip all records up to it.
+        Verdict::Unconfirmed => header.last_offset() < source_end.0,
+        Verdict::Damaged(BatchDamage::LoweredOffset) => {
+            batch.position == 0 && header.last_offset() >= batch.expected_offset.0
+        }
+        Verdict::Damaged(_) => false,
+    };
 
-    let last = last?;
-    if BatchHeader::decode(&records[size_bytes..]).is_ok() {
-        return None;
-    }
+    // A source need not be Apache Kafka, so a right checksum does not prove that these numbers make sense.
+    let is_possible = header.base_offset < OFFSET_MAX
+        && header.last_offset_delta < i32::MAX
+        && (0..=header.last_offset_delta + 1).contains(&header.record_count);
 
-    Some((size_bytes - last.size_bytes(), last))
+    if !is_in_place || !is_possible {
+        Some(BatchObstacle::Malformed)
+    } else if header.partition_leader_epoch >= base_epoch.0 {
+        Some(BatchObstacle::LateEpoch)
+    } else {
+        None
+    }
 }
 
 /// The offsets that `batches` leave out, if they follow a log that ends at `end`.

@@ -27,7 +27,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dohle_log::{CopyError, CopyProgress, CopySource, LogCopy, MoveRecord};
-use dohle_model::{DirectoryId, PartitionIndex, TopicId, TopicPartition};
+use dohle_model::{DirectoryId, Offset, PartitionIndex, TopicId, TopicPartition};
 use dohle_seams::{Fault, Offload, OffloadExt, RandomnessExt};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
@@ -658,6 +658,11 @@ impl ReplicaManager {
 
         match &error {
             MoveError::Source(error) if Fault::of(error) == Fault::Disk => it.partition.fail(error),
+            // The check finds the place of the damage, and has it repaired.
+            MoveError::Source(_) if !it.partition.reader().has_unreadable_records() => {
+                let end = it.partition.reader().log_end_offset();
+                it.partition.request_check(Offset(0)..end);
+            }
             // A full disk still serves its partitions.
             MoveError::Target(error) | MoveError::Stranded(error)
                 if Fault::of(error) == Fault::Disk

@@ -10,9 +10,8 @@
 //!   a tiered topic on a broker without a bucket, and a damaged one that is being copied again.
 //! - A damaged leader reports that directory, too, if a healthy replica is in sync. It joins the ISR again, but is not
 //!   elected until it is repaired.
-//! - A last leader that has lost the end of its log stays in [`DirectoryId::LOST`] until all other replicas run, so
-//!   that the election compares all logs. Without eligible leader replicas, or under Apache Kafka's controllers, it
-//!   stays there until an unclean election.
+//! - A last leader that has lost records stays in [`DirectoryId::LOST`] for as long as the
+//!   [table of completeness](crate::completeness) lets it wait.
 //!
 //! Otherwise, a replica is withdrawn only while others are in sync. The last one can still serve what it has.
 
@@ -23,6 +22,7 @@ use dohle_metadata::{Image, PartitionImage};
 use dohle_model::{BrokerId, DirectoryId, Offset, PartitionIndex, TopicId, Uuid};
 use tokio::sync::watch;
 
+use crate::completeness::{Conduct, Situation, Wait, conduct};
 use crate::partition::Partition;
 use crate::replica_manager::ReplicaManager;
 
@@ -33,8 +33,39 @@ pub(crate) fn without_room(directory: DirectoryId) -> DirectoryId {
 
 /// Whether the controller compares the replicas' logs, without an operator, before it elects a last leader that has
 /// had an unclean shutdown. Apache Kafka's controllers, which write no founding, do not.
-fn compares_logs(cluster: &Image) -> bool {
+pub(crate) fn compares_logs(cluster: &Image) -> bool {
     cluster.founding().is_some() && cluster.feature_level(ELIGIBLE_LEADER_REPLICAS).is_some()
+}
+
+/// The situation of the replica on the broker `local`, if it has reported a loss, and the partition has no leader.
+fn situation_after_loss(
+    local: BrokerId,
+    image: &PartitionImage,
+    cluster: &Image,
+) -> Option<Situation> {
+    if image.leader.is_some() || image.directory_of(local) != Some(DirectoryId::LOST) {
+        return None;
+    }
+
+    let mut others = image
+        .replicas
+        .iter()
+        .filter(|id| **id != local && cluster.broker(**id).is_some())
+        .peekable();
+    others.peek()?;
+
+    if image.isr == [local] {
+        Some(Situation::LastInSync)
+    } else if image.last_known_elr != [local] {
+        None
+    } else if !compares_logs(cluster) {
+        Some(Situation::LastLeaderWithoutComparison)
+    } else if others.any(|id| !cluster.is_active(*id)) {
+        // An eligible replica that is down may yet turn out to have lost its end, too.
+        Some(Situation::LastLeaderWithoutOthers)
+    } else {
+        None
+    }
 }
 
 impl Partition {
@@ -66,43 +97,22 @@ impl Partition {
         has_led && image.leader.is_some() && self.better_leaders(image).iter().any(may_lead)
     }
 
-    /// Whether this log has lost synced records at its end. After a crash, the checkpoints do not prove that, because
-    /// they may be those of an earlier topic. They are reason enough not to let an empty log replace others.
-    fn may_have_lost_end(&self, cluster: &Image) -> bool {
-        let log_directory = self.directory().log_directory();
-        let name = self.topic_partition();
-
-        // A power cut loses records below the high watermark, too. That must not need an operator.
-        let had_committed =
-            || compares_logs(cluster) && log_directory.high_watermark(name) > Offset(0);
-        let had_records = || log_directory.recovery_point(name) > Offset(0) || had_committed();
-        self.has_lost_end() || (self.reader().log_end_offset() == Offset(0) && had_records())
-    }
-
-    /// Whether this replica would be elected as the last leader, while another one may have what it has lost.
-    fn awaits_other_replicas(
+    /// What the partition waits for, if this replica has reported a loss, and would be elected as the last leader while
+    /// another one may have the lost records.
+    pub(crate) fn wait_after_loss(
         &self,
         local: BrokerId,
         image: &PartitionImage,
         cluster: &Image,
-    ) -> bool {
-        let mut others = image
-            .replicas
-            .iter()
-            .filter(|id| **id != local && cluster.broker(**id).is_some());
+    ) -> Option<Wait> {
+        if self.config().unclean_leader_election_enable {
+            return None;
+        }
 
-        if image.leader.is_some() || self.config().unclean_leader_election_enable {
-            false
-        } else if image.isr == [local] {
-            // Without eligible leader replicas, only an unclean election compares the logs.
-            others.next().is_some()
-                && (self.has_lost_end() || self.reader().log_end_offset() == Offset(0))
-        } else {
-            // An eligible replica that is down may yet turn out to have lost its end, too.
-            let is_awaited = |id: &BrokerId| !compares_logs(cluster) || !cluster.is_active(*id);
-            image.last_known_elr == [local]
-                && others.any(is_awaited)
-                && self.may_have_lost_end(cluster)
+        let situation = situation_after_loss(local, image, cluster)?;
+        match conduct(self.completeness(), situation) {
+            Conduct::Waits(wait) => Some(wait),
+            Conduct::GoesOn | Conduct::ReportsLoss => None,
         }
     }
 
@@ -165,8 +175,9 @@ impl ReplicaManager {
                     continue;
                 };
 
-                if recorded == DirectoryId::LOST
-                    && partition.awaits_other_replicas(self.node_id(), placed, image)
+                if partition
+                    .wait_after_loss(self.node_id(), placed, image)
+                    .is_some()
                 {
                     continue;
                 }
@@ -225,7 +236,7 @@ impl ReplicaManager {
 
         self.partitions()
             .into_iter()
-            .filter(|partition| partition.may_have_lost_end(image))
+            .filter(|it| conduct(it.completeness(), Situation::Starting) == Conduct::ReportsLoss)
             .map(|partition| partition.key())
             .filter(may_be_elected)
             .collect()

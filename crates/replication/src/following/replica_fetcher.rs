@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dohle_log::{batch_headers, find_doubtful_batch};
+use dohle_log::{BatchDamage, Verdict, batch_headers, judge_headers};
 use dohle_model::{
     BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicName, TopicPartition,
 };
@@ -825,25 +825,33 @@ impl FetcherTask {
             return Err(self.report_damage(partition, position.offset, &reason));
         }
 
-        let Some(doubtful) = find_doubtful_batch(&records, position.offset) else {
+        // The log itself refuses all other damage.
+        let doubtful = judge_headers(&records, position.offset..Offset(i64::MAX)).find(|batch| {
+            matches!(
+                batch.verdict,
+                Verdict::Unconfirmed | Verdict::Damaged(BatchDamage::RaisedOffset)
+            )
+        });
+        let Some(doubtful) = doubtful else {
             return Ok(records);
         };
 
-        let is_plausible = if doubtful.is_contradicted {
+        let expected = doubtful.expected_offset;
+        let last = Offset(doubtful.header.last_offset());
+        let is_committed = last < Offset(answer.high_watermark);
+
+        let is_plausible = if doubtful.verdict != Verdict::Unconfirmed {
             false
-        } else if partition.is_compacted() && doubtful.last_offset < Offset(answer.high_watermark) {
+        } else if is_committed && partition.is_compacted() {
             true
-        } else if doubtful.last_offset < Offset(answer.high_watermark) {
+        } else if is_committed {
             // Only the leader sees the next batch, which may contradict this one. It has verified a first one above.
-            doubtful.position == 0
-                || !self
-                    .is_damaged_at_leader(partition, doubtful.expected_offset)
-                    .await
+            doubtful.position == 0 || !self.is_damaged_at_leader(partition, expected).await
         } else {
             // Uncommitted records may follow a gap in a mirror, or while the high watermark comes from an old
             // checkpoint. Boxed, so that the task of a lane does not permanently reserve memory for this.
             let end = Box::pin(self.ask_for_offset(partition, position.leader_epoch, LATEST)).await;
-            doubtful.last_offset < end.map_err(|error| NextStep::Later(error.0))?
+            last < end.map_err(|error| NextStep::Later(error.0))?
         };
 
         if is_plausible {
@@ -853,8 +861,6 @@ impl FetcherTask {
             return Ok(records.slice(..doubtful.position));
         }
 
-        let expected = doubtful.expected_offset;
-        let last = doubtful.last_offset;
         let reason = format!(
             "the leader's batch at offset {expected} has a damaged offset, and claims to end at {last}"
         );

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 pub(crate) use self::progress::{DeleteRetention, FetchRound, GapLease};
 use self::progress::{Outcome, ResyncProgress};
 use crate::following::{Destination, FetchedRecords, FollowerPosition, FollowingError};
-use crate::partition::{Partition, Role};
+use crate::partition::Partition;
 use crate::removal::Removal;
 
 /// A copy that has run out of room begins again after this time at the latest, because the leader's log may have
@@ -76,9 +76,7 @@ impl Resync {
 impl Partition {
     /// Whether this follower is copying the partition again.
     pub(crate) fn is_resyncing(&self) -> bool {
-        self.role
-            .read()
-            .follower()
+        self.follower_state()
             .is_some_and(|follower| follower.resync.is_some())
     }
 
@@ -94,7 +92,7 @@ impl Partition {
         tracing::info!(%topic_partition, log_end_offset, reason, "copying a partition again from its leader");
         log.forget_compaction();
 
-        if let Role::Follower(follower) = &mut *self.role.write() {
+        if let Some(mut follower) = self.follower_state_mut() {
             let progress = ResyncProgress::new(offsets.start);
             let state = Mutex::new(ResyncState {
                 progress,
@@ -111,8 +109,8 @@ impl Partition {
 
     /// Gives up the resync of a leader epoch, if there is one. The follower goes on from the end of its old log.
     pub(crate) fn cancel_resync(&self, leader_epoch: LeaderEpoch) {
-        let cancelled = match &mut *self.role.write() {
-            Role::Follower(follower) if follower.followed.leader_epoch == leader_epoch => {
+        let cancelled = match self.follower_state_mut() {
+            Some(mut follower) if follower.followed.leader_epoch == leader_epoch => {
                 follower.resync.take()
             }
             _ => None,
@@ -154,9 +152,7 @@ impl Partition {
         })?;
 
         let current = self
-            .role
-            .read()
-            .follower()
+            .follower_state()
             .and_then(|it| Some((it.followed, it.resync.clone()?)));
         let (followed, resync) = current.ok_or(FollowingError::Overtaken)?;
 
@@ -316,7 +312,7 @@ impl Partition {
         self.as_follower(fetched.leader_epoch, |log| {
             log.remove(Removal::Resync(Box::new(copy)))?;
 
-            if let Role::Follower(follower) = &mut *self.role.write() {
+            if let Some(mut follower) = self.follower_state_mut() {
                 follower.resync = None;
                 follower.lease = lease;
             }

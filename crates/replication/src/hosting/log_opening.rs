@@ -10,14 +10,15 @@ use std::time::Duration;
 use dohle_config::TopicConfig;
 use dohle_log::{LogError, OpenOptions, PartitionLog, PartitionMetadata, PartitionOrigin};
 use dohle_metadata::founding::Founding;
-use dohle_metadata::{PartitionImage, TopicImage};
-use dohle_model::{DirectoryId, Offset, TopicId, TopicPartition};
+use dohle_metadata::{LeaderRecoveryState, PartitionImage, TopicImage};
+use dohle_model::{BrokerId, DirectoryId, Offset, TopicId, TopicPartition};
 use dohle_seams::{OffloadExt, without_path};
 
 use crate::directories::current_directory::ChosenDirectory;
 use crate::directories::hosted_directory::HostedDirectory;
 use crate::leading::record_source::{MirrorLeadership, RecordSource};
 use crate::partition::Partition;
+use crate::partition::evidence::OpeningMetadata;
 use crate::removal::folders::FolderRemoval;
 use crate::replica_manager::{ReplicaManager, StartError};
 
@@ -26,6 +27,8 @@ use crate::replica_manager::{ReplicaManager, StartError};
 pub(crate) struct Placement {
     /// The partition has just been placed on this broker, so a missing log is expected.
     pub(crate) is_new: bool,
+    /// The partition did not exist in the metadata that this broker had before.
+    pub(crate) is_just_created: bool,
     pub(crate) topic_partition: TopicPartition,
     /// The topic that contains the partition.
     pub(crate) topic: Arc<TopicImage>,
@@ -34,8 +37,10 @@ pub(crate) struct Placement {
     pub(crate) metadata_offset: i64,
     /// See [`FollowedLeader::retains_deletes`](crate::FollowedLeader::retains_deletes).
     pub(crate) leader_retains_deletes: bool,
-    /// Whether the cluster has eligible leader replicas, with which the controller acts on an unclean shutdown.
+    /// See [`OpeningMetadata::has_elr`].
     pub(crate) has_elr: bool,
+    /// See [`OpeningMetadata::compares_logs`].
+    pub(crate) compares_logs: bool,
     /// The rebuilt founding, while the partition awaits its first election in it.
     pub(crate) awaited_founding: Option<Founding>,
     /// Who may append. This and `mirror` change only together with the leader epoch.
@@ -48,6 +53,22 @@ impl Placement {
     pub(crate) fn is_same_state(&self, other: &Self) -> bool {
         let is_same = self.topic.id == other.topic.id && self.image() == other.image();
         is_same && (Arc::ptr_eq(&self.config, &other.config) || self.config == other.config)
+    }
+
+    /// What the metadata says about the replica on the broker `local`, whose log is being opened.
+    fn opening_metadata(&self, local: BrokerId) -> OpeningMetadata {
+        let image = self.image();
+
+        // A broker that has been cut off learns of the creation together with all that has happened since.
+        let has_missed_nothing = image.isr.contains(&local)
+            && image.leader_recovery_state == LeaderRecoveryState::Recovered;
+
+        OpeningMetadata {
+            is_new_partition: self.is_just_created && has_missed_nothing,
+            leader_epoch: image.leader_epoch,
+            has_elr: self.has_elr,
+            compares_logs: self.compares_logs,
+        }
     }
 
     /// The partition's metadata.
@@ -445,8 +466,7 @@ impl ReplicaManager {
             Arc::clone(environment),
         );
 
-        partition.check_last_epoch();
-        partition.note_unconfirmed_batch();
+        partition.collect_evidence(placement.opening_metadata(self.node_id()));
 
         if lacks_flush {
             // A killed process leaves records in the page cache, which would now count as replicated. A failure has

@@ -7,7 +7,8 @@ use dohle_metadata::Image;
 use dohle_model::TopicId;
 use dohle_protocol::messages::report_logs_request::ReplicaLog;
 
-use crate::partition::{Partition, Role};
+use crate::partition::Partition;
+use crate::partition::role::Standing;
 use crate::replica_manager::ReplicaManager;
 
 /// The epoch and the log end offset of a log that cannot be read.
@@ -57,7 +58,6 @@ impl Partition {
         }
 
         let (epoch, end) = self.certain_end();
-        matches!(*self.role.read(), Role::Idle)
-            .then_some((epoch.map_or(-1, |epoch| epoch.0), end.0))
+        (self.standing() == Standing::Idle).then_some((epoch.map_or(-1, |epoch| epoch.0), end.0))
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use dohle_metadata::PartitionImage;
+use dohle_metadata::{LeaderRecoveryState, PartitionImage};
 use dohle_model::BrokerId;
 use dohle_seams::{Backoff, OffloadExt};
 use tokio::time::Instant;
@@ -16,6 +16,7 @@ use crate::directories::hosted_directory::HostedDirectory;
 use crate::following::FollowedLeader;
 use crate::hosting::log_opening::{OpenResult, Placement};
 use crate::leading::leader_state::{LeaderState, Leadership};
+use crate::partition::role::Election;
 use crate::partition::{CloseReason, Partition};
 use crate::removal::folders::{FolderError, FolderRemoval, RemovedFolder};
 use crate::replica_manager::{ReplicaManager, SHORTAGE_DELAY, StartError};
@@ -126,8 +127,7 @@ impl ReplicaManager {
                 });
                 state.source = placement.source;
                 state.mirror = placement.mirror.clone();
-                state.may_be_behind = partition.may_be_behind(image, placement.has_elr);
-                partition.become_leader(state);
+                partition.become_leader(state, election_of(partition, image));
 
                 if let Some(mirror) = &placement.mirror
                     && mirror.recovery.is_some()
@@ -176,15 +176,9 @@ impl ReplicaManager {
         }
 
         match image.leader {
-            Some(leader) if leader != self.node_id() => {
-                let followed = partition
-                    .role
-                    .read()
-                    .follower()
-                    .map(|follower| follower.followed);
-                followed
-                    .is_some_and(|it| (it.leader, it.leader_epoch) == (leader, image.leader_epoch))
-            }
+            Some(leader) if leader != self.node_id() => partition
+                .followed()
+                .is_some_and(|it| it.leader == leader && it.leader_epoch == image.leader_epoch),
             Some(_) if partition.leader_epoch() == Some(image.leader_epoch) => {
                 partition.update_replicas(image.partition_epoch, &image.replicas, &image.isr);
                 true
@@ -404,6 +398,20 @@ impl ReplicaManager {
         }
 
         self.advance(reached).await;
+    }
+}
+
+/// How `image` has made this replica the leader.
+fn election_of(partition: &Partition, image: &PartitionImage) -> Election {
+    // The mark of an unclean election stays until the leader has reported that it leads.
+    let goes_on_leading = partition
+        .leader_epoch()
+        .is_some_and(|own| image.leader_epoch.0 <= own.0.saturating_add(1));
+
+    if image.leader_recovery_state == LeaderRecoveryState::Recovering && !goes_on_leading {
+        Election::Unclean
+    } else {
+        Election::Clean
     }
 }
 

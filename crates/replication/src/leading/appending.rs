@@ -15,7 +15,8 @@ use dohle_protocol::validation::ValidatedBatch;
 use crate::directories::hosted_directory::is_no_space;
 use crate::leading::append_completion::{AppendCompletion, ProduceError};
 use crate::leading::append_queue::{PendingAppend, RequiredAcks, WrittenAppend};
-use crate::partition::{Partition, Role};
+use crate::partition::Partition;
+use crate::partition::role::Standing;
 use crate::traffic::TopicCount;
 
 /// Who drains a queue.
@@ -124,7 +125,7 @@ impl Partition {
 
     /// Performs one gathered write, unless another caller holds the log. Returns whether another one has to follow.
     fn write_queued(&self, writer: Writer) -> bool {
-        let Some(mut log) = self.log.try_lock() else {
+        let Some(mut log) = self.try_lock_for_appends() else {
             self.refuse_if_closed();
             return false;
         };
@@ -149,16 +150,15 @@ impl Partition {
     /// Whether producers may be retrying batches that the log does not get to see, for lack of a leader, of in-sync
     /// replicas or of space.
     pub(crate) fn keeps_producers_waiting(&self) -> bool {
-        let lacks_replicas = match &*self.role.read() {
-            Role::Idle | Role::Restoring(_) => true,
-            Role::Leader(state) => state.isr().len() < state.effective_min_insync_replicas(),
-            Role::Follower(_) => false,
+        let lacks_replicas = match self.leader_state() {
+            Some(state) => state.isr().len() < state.effective_min_insync_replicas(),
+            None => self.standing() != Standing::Follower,
         };
         lacks_replicas || self.refusal_for_space().is_some()
     }
 
     fn append(&self, log: &mut PartitionLog, mut pending: Vec<PendingAppend>) {
-        let standing = self.role.read().leader().map(|state| {
+        let standing = self.leader_state().map(|state| {
             let is_outdated = |append: &mut PendingAppend| {
                 append.only_in.is_some_and(|epoch| !state.includes(epoch))
             };

@@ -20,7 +20,7 @@ use std::time::Duration;
 use dohle_model::{BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 use tokio::time::Instant;
 
-use crate::leading::leader_state::{FollowerFetch, IsrProposal, LeaderState};
+use crate::leading::leader_state::{FollowerFetch, IsrProposal};
 use crate::partition::offsets::Movement;
 use crate::partition::{Partition, PartitionError};
 
@@ -55,14 +55,11 @@ impl Partition {
     /// # Errors
     /// If that leadership has ended, or for the same reasons as [`Self::check_leadership`].
     pub fn committed_in(&self, epoch: LeaderEpoch) -> Result<Offset, PartitionError> {
+        if let Some(leader) = self.leader_state()
+            && leader.includes(epoch)
+            && self.directory().failure().is_none()
         {
-            let role = self.role.read();
-            if let Some(leader) = role.leader()
-                && leader.includes(epoch)
-                && self.directory().failure().is_none()
-            {
-                return Ok(self.high_watermark());
-            }
+            return Ok(self.high_watermark());
         }
 
         Err(self
@@ -79,7 +76,7 @@ impl Partition {
     pub fn flushed_in(&self, epoch: LeaderEpoch) -> Result<Offset, PartitionError> {
         // Read first: a replica that has a committed record has reported by then whether it is on its disk.
         let committed = self.committed_in(epoch)?;
-        let of_followers = self.role.read().leader().map(LeaderState::unflushed_offset);
+        let of_followers = self.leader_state().map(|leader| leader.unflushed_offset());
         let of_followers = of_followers.ok_or(PartitionError::NotLeader)?;
 
         let unflushed = of_followers
@@ -91,8 +88,7 @@ impl Partition {
     /// Advances the high watermark to what the replicas have, and completes the requests that wait for it. Returns
     /// `None` if this broker does not lead.
     pub(crate) fn advance_high_watermark(&self) -> Option<Progress> {
-        let role = self.role.read();
-        let leader = role.leader()?;
+        let leader = self.leader_state()?;
         let settled_end = self.flushes.settled_end(self.reader().log_end_offset());
         let replicated_end = leader.high_watermark(settled_end).unwrap_or(Offset(0));
         let committed = self.offsets.commit(replicated_end);
@@ -101,7 +97,7 @@ impl Partition {
             high_watermark: self.high_watermark(),
             settled_end,
         };
-        drop(role);
+        drop(leader);
 
         let movement = committed
             .inspect_err(|violation| self.fail_check(violation))
@@ -122,7 +118,7 @@ impl Partition {
         replicas: &[BrokerId],
         isr: &[BrokerId],
     ) {
-        if let Some(leader) = self.role.write().leader_mut() {
+        if let Some(mut leader) = self.leader_state_mut() {
             leader.update_replicas(partition_epoch, replicas, isr);
         }
 
@@ -138,8 +134,7 @@ impl Partition {
         lag_max: Duration,
     ) -> Option<IsrProposal> {
         let (was_idle, has_awaited_change, proposal) = {
-            let mut role = self.role.write();
-            let leader = role.leader_mut()?;
+            let mut leader = self.leader_state_mut()?;
             let was_idle = leader.idle_in(fetch.follower).is_some();
             let has_awaited_change = leader.on_follower_fetch(
                 fetch,
@@ -170,14 +165,10 @@ impl Partition {
 
     /// Returns an ISR without the followers that have lagged for too long, to be proposed to the controller.
     pub(crate) fn propose_shrinking(&self, lag_max: Duration) -> Option<IsrProposal> {
-        let proposal = {
-            let mut role = self.role.write();
-            role.leader_mut()?.propose_shrinking(
-                self.reader().log_end_offset(),
-                Instant::now(),
-                lag_max,
-            )
-        };
+        let mut leader = self.leader_state_mut()?;
+        let proposal =
+            leader.propose_shrinking(self.reader().log_end_offset(), Instant::now(), lag_max);
+        drop(leader);
 
         self.advance_high_watermark();
         proposal
@@ -190,7 +181,7 @@ impl Partition {
         partition_epoch: PartitionEpoch,
         isr: &[BrokerId],
     ) {
-        if let Some(leader) = self.role.write().leader_mut() {
+        if let Some(mut leader) = self.leader_state_mut() {
             leader.on_isr_changed(leader_epoch, partition_epoch, isr);
         }
 
@@ -200,7 +191,7 @@ impl Partition {
 
     /// Discards a proposed ISR that the controller has rejected.
     pub(crate) fn on_isr_refused(&self, proposal: &IsrProposal) {
-        if let Some(leader) = self.role.write().leader_mut() {
+        if let Some(mut leader) = self.leader_state_mut() {
             leader.on_isr_refused(proposal);
         }
 
@@ -211,10 +202,8 @@ impl Partition {
     /// Stops waiting for a broker that is fenced or shutting down.
     pub(crate) fn on_broker_gone(&self, broker: BrokerId) {
         let was_awaited = self
-            .role
-            .write()
-            .leader_mut()
-            .is_some_and(|leader| leader.on_broker_gone(broker));
+            .leader_state_mut()
+            .is_some_and(|mut leader| leader.on_broker_gone(broker));
         if was_awaited {
             self.advance_high_watermark();
         }

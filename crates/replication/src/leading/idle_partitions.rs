@@ -155,7 +155,7 @@ impl<T> IdlePartitions<T> {
             // The mark follows when the log is unlocked, or the partitions of a failed directory are closed.
             let is_right = (is_idle(&partition, value)
                 && self.follower.as_ref().is_none_or(counts_as_caught_up))
-                || partition.log.is_locked()
+                || partition.is_log_locked()
                 || partition.directory().failure().is_some()
                 || self.waiter.has_mark(*key);
 
@@ -183,19 +183,19 @@ impl<T> Drop for IdlePartitions<T> {
 
 impl Partition {
     fn begin_idleness(&self, follower: &IdleFollower) -> bool {
-        let mut role = self.role.write();
-        role.leader_mut()
-            .is_some_and(|leader| leader.begin_idleness(follower, self.reader().log_end_offset()))
+        self.leader_state_mut().is_some_and(|mut leader| {
+            leader.begin_idleness(follower, self.reader().log_end_offset())
+        })
     }
 
     fn end_idleness(&self, follower: &IdleFollower) {
-        if let Some(leader) = self.role.write().leader_mut() {
+        if let Some(mut leader) = self.leader_state_mut() {
             leader.end_idleness(follower);
         }
     }
 
     fn is_idle_for(&self, follower: &IdleFollower) -> bool {
-        self.role.read().leader().is_some_and(|leader| {
+        self.leader_state().is_some_and(|leader| {
             leader.idle_in(follower.id) == Some(&follower.last_fetch)
                 && leader.isr().contains(&follower.id)
         })

@@ -218,8 +218,6 @@ pub struct LeaderState {
     /// committed earlier.
     epoch_start: Offset,
     pub(crate) source: RecordSource,
-    /// Whether an earlier leader may have committed, and uploaded, records that this one lacks.
-    pub(crate) may_be_behind: bool,
     /// The state of the mirror, or `None` unless the topic is or was mirrored.
     pub(crate) mirror: Option<Box<MirrorLeadership>>,
 }
@@ -272,7 +270,6 @@ impl LeaderState {
             min_insync_replicas,
             epoch_start: Offset(0),
             source: RecordSource::Producers,
-            may_be_behind: false,
             mirror: None,
         }
     }

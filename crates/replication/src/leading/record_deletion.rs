@@ -3,7 +3,6 @@
 use dohle_model::{BrokerId, Offset};
 use dohle_protocol::ErrorCode;
 
-use crate::leading::leader_state::LeaderState;
 use crate::leading::record_source::ReadOnly;
 use crate::partition::{Partition, PartitionError};
 use crate::removal::{Removal, RemovalError};
@@ -53,7 +52,7 @@ impl Partition {
     pub fn delete_records(&self, before: Option<Offset>) -> Result<Offset, DeleteRecordsError> {
         self.check_leadership(None)?;
 
-        if let Some(reason) = self.role.read().leader().and_then(LeaderState::read_only) {
+        if let Some(reason) = self.leader_state().and_then(|leader| leader.read_only()) {
             return Err(DeleteRecordsError::ReadOnly(reason));
         }
 
@@ -95,10 +94,8 @@ impl Partition {
 
         let start = self.reader().log_start_offset();
         let low = self
-            .role
-            .read()
-            .leader()
-            .map(|leader: &LeaderState| leader.low_watermark(start, is_live));
+            .leader_state()
+            .map(|leader| leader.low_watermark(start, is_live));
         low.ok_or_else(|| self.why_not_leading())
     }
 }

@@ -1,16 +1,16 @@
 //! Fills the log of an elected replica from the bucket, before it leads. The crate `tiering` provides the records.
 
 use std::io;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use dohle_log::{FollowError, LogState};
-use dohle_metadata::{LeaderRecoveryState, PartitionImage};
 use dohle_model::{LeaderEpoch, Offset};
 
+use crate::completeness::Completeness;
 use crate::leading::leader_state::LeaderState;
 use crate::partition::locked_log::LockedLog;
-use crate::partition::{Partition, PartitionError, Role};
+use crate::partition::role::Role;
+use crate::partition::{Partition, PartitionError};
 use crate::removal::{Removal, RemovalError};
 
 /// Where the log of an elected replica begins again.
@@ -23,38 +23,6 @@ pub enum RestoredStart {
 }
 
 impl Partition {
-    /// Whether this replica, which `image` makes the leader, may lack records that were committed.
-    pub(crate) fn may_be_behind(&self, image: &PartitionImage, has_elr: bool) -> bool {
-        let goes_on_leading = self
-            .leader_epoch()
-            .is_some_and(|own| image.leader_epoch.0 <= own.0.saturating_add(1));
-
-        // That includes each crash of a sole replica, whose disk looks the same as an older snapshot of it.
-        let is_unclean = image.leader_recovery_state == LeaderRecoveryState::Recovering;
-        (is_unclean || self.has_lost_end() || (!has_elr && self.may_have_older_disk(image)))
-            && !goes_on_leading
-    }
-
-    /// Without eligible leader replicas, the controller elects the last in-sync replica whatever it has returned with.
-    /// A copy of its disk was taken either while it ran, or before its last leader epoch.
-    fn may_have_older_disk(&self, image: &PartitionImage) -> bool {
-        // One epoch has begun with its shutdown, and one with its return.
-        let last_led = LeaderEpoch(image.leader_epoch.0 - 2);
-        let was_clean = self.directory().log_directory().was_cleanly_shut_down();
-        !self.has_had_role.load(Ordering::Relaxed)
-            && (!was_clean || self.reader().latest_epoch() < Some(last_led))
-    }
-
-    /// Whether this replica has to learn from the bucket where the partition ends before it leads. Beginning at the end
-    /// of an empty or old log would cut off the later remote records.
-    pub(crate) fn must_restore(&self, state: &LeaderState) -> bool {
-        let may_be_behind = state.may_be_behind
-            || self.reader().is_half_restored()
-            || self.reader().is_unconfirmed();
-        let uses_bucket = self.config().remote_storage_enable || self.may_have_backup();
-        may_be_behind && uses_bucket && state.leader_epoch().0 > 0
-    }
-
     /// The epoch in which this replica leads after [`Self::finish_restoring`], if it waits for that.
     #[must_use]
     pub fn restoring_epoch(&self) -> Option<LeaderEpoch> {
@@ -165,7 +133,7 @@ impl Partition {
     /// # Errors
     /// If it no longer waits to lead in `epoch`, or the disk's error.
     pub fn finish_restoring(&self, epoch: LeaderEpoch) -> Result<(), PartitionError> {
-        if self.reader().is_half_restored() {
+        if self.completeness() == Completeness::HalfRestored {
             self.abort_restored_transactions(epoch)?;
             self.flush_log()
                 .map_err(|error| PartitionError::Offline(error.to_string().into()))?;

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use dohle_log::{LogState, PartitionLog, ReadError};
+use dohle_log::{LogCut, LogSnapshot, LogState, PartitionLog, ReadError};
 use dohle_model::{LeaderEpoch, Offset};
 
 use crate::following::FollowingError;
@@ -95,11 +95,67 @@ impl Partition {
         })
     }
 
-    /// Changes the log, whatever the role, and handles the disk's error. It must not append or remove. Blocks.
+    /// See [`PartitionLog::begin_tiering`]. Blocks.
     ///
     /// # Errors
-    /// If the partition is closed, or `change` fails.
-    pub fn change_log<T>(
+    /// If the partition is closed, or the disk's error.
+    pub fn begin_tiering(&self) -> Result<(), PartitionError> {
+        self.change_log(PartitionLog::begin_tiering)
+    }
+
+    /// See [`PartitionLog::restore_first_snapshot`]. Blocks.
+    ///
+    /// # Errors
+    /// If the partition is closed, or the disk's error.
+    pub fn restore_first_snapshot(&self, state: &LogState) -> Result<(), PartitionError> {
+        self.change_log(|log| log.restore_first_snapshot(state))
+    }
+
+    /// See [`PartitionLog::note_newest_remote`]. Blocks.
+    ///
+    /// # Errors
+    /// If the partition is closed, or the disk's error.
+    pub fn note_newest_remote(&self, end: Offset, timestamp: i64) -> Result<(), PartitionError> {
+        self.change_log(|log| log.note_newest_remote(end, timestamp))
+    }
+
+    /// See [`PartitionLog::note_synced_segments`]. Blocks.
+    ///
+    /// # Errors
+    /// If the partition is closed.
+    pub fn note_synced_segments(&self) -> Result<(), PartitionError> {
+        self.change_log(|log| {
+            log.note_synced_segments();
+            Ok(())
+        })
+    }
+
+    /// See [`PartitionLog::locally_expired_end`]. Blocks.
+    ///
+    /// # Errors
+    /// If the partition is closed, or the disk's error.
+    pub fn locally_expired_end(&self, now_ms: i64) -> Result<Offset, PartitionError> {
+        self.change_log(|log| log.locally_expired_end(self.high_watermark(), now_ms))
+    }
+
+    /// See [`PartitionLog::cut`]. Blocks.
+    ///
+    /// # Errors
+    /// If the partition is closed.
+    pub fn log_cut(&self) -> Result<LogCut, PartitionError> {
+        self.change_log(|log| Ok(log.cut()))
+    }
+
+    /// See [`PartitionLog::snapshot`]. Blocks.
+    ///
+    /// # Errors
+    /// If the partition is closed.
+    pub fn log_snapshot(&self) -> Result<LogSnapshot, PartitionError> {
+        self.change_log(|log| Ok(log.snapshot()))
+    }
+
+    /// Runs `change` on the log, whatever the role, and handles the disk's error. Blocks.
+    fn change_log<T>(
         &self,
         change: impl FnOnce(&mut PartitionLog) -> io::Result<T>,
     ) -> Result<T, PartitionError> {

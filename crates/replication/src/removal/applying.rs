@@ -1,7 +1,8 @@
 //! Carries out a removal that the rules have permitted.
 
+#![expect(clippy::disallowed_methods, reason = "this is the gate")]
+
 use std::io;
-use std::sync::atomic::Ordering;
 
 use dohle_log::{
     CompactedSegment, Expiry, LogState, PartitionLog, RemovedFiles, SetAsideCause, SetAsideOutcome,
@@ -86,12 +87,8 @@ impl<'a> Remover<'a> {
 
         match removal {
             Removal::Retention => {
-                // Only the leader decides what expires, so that no clock or setting of a follower does. A sole replica
-                // need not wait for its election, which a full disk may prevent.
-                let is_sole_replica = self.partition.is_sole_replica.load(Ordering::Relaxed);
-                let decides = is_sole_replica || self.partition.leader_epoch().is_some();
-                let (end, expiry) = if decides {
-                    (self.partition.high_watermark(), self.expiry())
+                let (end, expiry) = if self.partition.decides_expiry() {
+                    (self.partition.high_watermark(), self.partition.expiry())
                 } else {
                     (reader.log_start_offset(), self.expiry_at_leader())
                 };
@@ -170,12 +167,6 @@ impl<'a> Remover<'a> {
         Ok(())
     }
 
-    fn expiry(&self) -> Expiry {
-        self.partition
-            .expiry_time_ms()
-            .map_or(Expiry::BySize, |now_ms| Expiry::BySizeAndAge { now_ms })
-    }
-
     /// What the leader may have found expired. It only decides whether a follower's active segment goes too, if all its
     /// records are before the log start offset. After DeleteRecords it stays, as at the leader, because clients may
     /// send that request so often that a new segment each time would be costly.
@@ -230,7 +221,7 @@ impl<'a> Remover<'a> {
         if self.partition.may_have_stale_limits() {
             Ok(self.partition.reader().log_start_offset())
         } else {
-            log.retained_start(self.expiry())
+            log.retained_start(self.partition.expiry())
         }
     }
 

@@ -326,10 +326,6 @@ impl ReplicaManager {
                 partition.fail(&error)
             }
             error => {
-                if let CompactionError::Damaged { offset, .. } = error {
-                    partition.suspect_damage(offset);
-                }
-
                 tracing::error!(
                     %topic_partition,
                     %error,
@@ -339,6 +335,11 @@ impl ReplicaManager {
                     .uncleanable
                     .lock()
                     .insert(identity(partition));
+
+                // Last, because the end of the repair lets the compaction try again.
+                if let CompactionError::Damaged { offset, .. } = error {
+                    partition.suspect_damage(offset);
+                }
             }
         }
 
@@ -486,7 +487,7 @@ impl Partition {
             return Ok(None);
         };
 
-        if let Some(leader) = self.role.read().leader()
+        if let Some(leader) = self.leader_state()
             && let Some(offset) = leader.deletes_needed_from(Instant::now())
         {
             compaction.retain_deletes_from(offset);

@@ -1,6 +1,8 @@
 //! Deletes the files that the gate has renamed, once their readers are done. If the node stops first, the next start
 //! deletes them.
 
+#![expect(clippy::disallowed_methods, reason = "this is the gate")]
+
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,6 +1,8 @@
 //! The gate for the whole folder of a partition. It renames the folder: one that ends in `-delete` is deleted later,
 //! and one that ends in `-stray` stays until an operator deletes it.
 
+#![expect(clippy::disallowed_methods, reason = "this is the gate")]
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

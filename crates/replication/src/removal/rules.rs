@@ -19,11 +19,9 @@ use dohle_log::SetAsideCause;
 use dohle_model::Offset;
 
 use super::Removal;
-use crate::following::FollowerState;
-use crate::leading::record_source::RecordSource;
-use crate::partition::Role;
 use crate::partition::locked_log::LockedLog;
 use crate::partition::offsets::Offsets;
+use crate::partition::role::Standing;
 
 /// What becomes of removed records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,16 +47,6 @@ pub struct ForbiddenRemoval {
     offset: Offset,
     rule: &'static str,
     offsets: Offsets,
-}
-
-/// The role of a replica, as far as the rules depend on it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Standing {
-    Idle,
-    Restoring,
-    Leader,
-    MirrorLeader,
-    Follower,
 }
 
 /// What the rules know of a replica whose log is locked.
@@ -88,25 +76,14 @@ impl Replica {
     /// Collects the facts about a replica that the rules need for `removal`. Blocks.
     pub(super) fn of(log: &LockedLog<'_>, removal: &Removal<'_>) -> Self {
         let partition = log.partition();
-        let role = partition.role.read();
-        let standing = match &*role {
-            Role::Idle => Standing::Idle,
-            Role::Restoring(_) => Standing::Restoring,
-            Role::Leader(leader) if leader.source == RecordSource::Mirror => Standing::MirrorLeader,
-            Role::Leader(_) => Standing::Leader,
-            Role::Follower(_) => Standing::Follower,
-        };
+        let standing = partition.standing();
 
-        let was_in_sync = role
-            .follower()
-            .is_some_and(|follower| follower.followed.was_in_sync);
-        let is_resyncing = role
-            .follower()
-            .is_some_and(|follower| follower.resync.is_some());
-        let is_compared_with_leader = role
-            .follower()
-            .is_some_and(FollowerState::is_compared_with_leader);
-        drop(role);
+        let state = partition.follower_state();
+        let follower = state.as_deref();
+        let was_in_sync = follower.is_some_and(|it| it.followed.was_in_sync);
+        let is_resyncing = follower.is_some_and(|it| it.resync.is_some());
+        let is_compared_with_leader = follower.is_some_and(|it| it.is_compared_with_leader());
+        drop(state);
 
         Self {
             standing,

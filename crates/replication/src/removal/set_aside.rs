@@ -299,6 +299,7 @@ impl HostedDirectory {
         folder: &SetAsideFolder,
         expiry: Expiry,
     ) -> io::Result<()> {
+        #[expect(clippy::disallowed_methods, reason = "this is the gate")]
         environment.disk.remove_directory_all(&folder.path)?;
 
         let size_bytes = folder.segments.size_bytes;

@@ -5,8 +5,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dohle_log::{CheckProgress, RebuiltFiles, SegmentCheck};
-use dohle_model::{LeaderEpoch, Offset};
-use dohle_seams::{Fault, OffloadExt};
+use dohle_model::Offset;
+use dohle_seams::{OffloadExt, without_path};
 use tokio::time::{Instant, sleep};
 
 use super::{RepairSettings, STEP_BYTES, pace, rate_limit};
@@ -21,14 +21,6 @@ const FIRST_DELAY: Duration = Duration::from_secs(300);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 /// The shortest time between two passes, whatever the configuration.
 const DELAY_MIN: Duration = Duration::from_millis(100);
-
-/// A log whose last batch had another leader epoch at the start than its list of epochs.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct DoubtedEpoch {
-    log_end_offset: Offset,
-    listed: Option<LeaderEpoch>,
-    of_batch: LeaderEpoch,
-}
 
 /// Checks all logs of a directory again and again. Ends if the directory fails.
 pub(crate) async fn run_in_turn(
@@ -177,11 +169,7 @@ async fn check_segment(
         let begin = move |it: &Partition| it.with_open_log(|log| log.begin_check(offset));
         match on_disk(partition, begin).await?? {
             Ok(check) => break check?,
-            Err(error) if Fault::of(&error) == Fault::Shortage => sleep(SHORTAGE_DELAY).await,
-            Err(error) => {
-                report_unchecked(partition, offset, &error);
-                return None;
-            }
+            Err(error) => await_end_of_shortage(partition, &error).await,
         }
     };
 
@@ -194,10 +182,7 @@ async fn check_segment(
         match advanced {
             Ok(0) => break,
             Ok(size_bytes) => pace(limit, size_bytes).await,
-            Err(error) => {
-                report_unchecked(partition, offset, &error);
-                return Some(end);
-            }
+            Err(error) => await_end_of_shortage(partition, &error).await,
         }
     }
 
@@ -205,8 +190,10 @@ async fn check_segment(
     Some(end)
 }
 
-fn report_unchecked(partition: &Partition, offset: Offset, error: &io::Error) {
-    tracing::warn!(topic_partition = %partition.topic_partition(), %offset, %error, "cannot check a segment");
+/// Delays a check that lacks memory or open files. Nothing else stops one: what it cannot read counts as damage.
+async fn await_end_of_shortage(partition: &Partition, error: &io::Error) {
+    partition.fail(error);
+    sleep(SHORTAGE_DELAY).await;
 }
 
 /// Runs blocking work for a partition. Returns `None` if that is closed, or once its directory has failed.
@@ -223,36 +210,27 @@ pub(super) async fn on_disk<T: Send + 'static>(
 }
 
 impl Partition {
-    /// Has the last segment checked at once if its leader epoch is in doubt, which cannot wait for its turn. Blocks.
-    pub(crate) fn check_last_epoch(&self) {
-        // A segment that cannot be read is checked when a reader needs it.
-        if let Ok(Some(of_batch)) = self.reader().unlisted_last_epoch() {
-            let log_end_offset = self.reader().log_end_offset();
-            let listed = self.reader().leader_epoch_at(log_end_offset.plus(-1));
-            self.repairs().doubted_epochs.lock().insert(
-                self.key(),
-                DoubtedEpoch {
-                    log_end_offset,
-                    listed,
-                    of_batch,
-                },
-            );
-            self.suspect_damage(log_end_offset.plus(-1));
-        }
-    }
+    /// Has the segments checked again whose files could not be opened, and now can. Returns why one of the others
+    /// cannot be opened, unless they are missing. Blocks.
+    pub(super) fn retry_unopened_segments(&self) -> Option<String> {
+        let mut obstacle = None;
+        for segment in self.reader().unopened_segments() {
+            let path = segment.path.display();
+            let cause = match segment.error.as_ref().map(without_path) {
+                Some(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                Some(error) => format!(
+                    "cannot open {path}: {error}; make the file readable, or remove it to have it repaired"
+                ),
+                None => {
+                    self.suspect_damage(segment.base_offset);
+                    format!("{path} can be opened again, and is being checked")
+                }
+            };
 
-    /// The leader epoch of the record before `end`. While that is in doubt, the lower one counts, so that no election
-    /// prefers this log because of its damage.
-    pub(crate) fn certain_epoch_before(&self, end: Offset) -> Option<LeaderEpoch> {
-        let listed = self.reader().leader_epoch_at(end.plus(-1));
-        let doubted = self
-            .repairs()
-            .doubted_epochs
-            .lock()
-            .get(&self.key())
-            .copied();
-        let doubted = doubted.filter(|it| it.log_end_offset == end && it.listed == listed);
-        doubted.map_or(listed, |doubted| listed.min(Some(doubted.of_batch)))
+            obstacle.get_or_insert(cause);
+        }
+
+        obstacle
     }
 
     fn on_checked(&self, check: SegmentCheck) {
@@ -264,6 +242,7 @@ impl Partition {
         let rebuilt = rebuilt.ok().flatten().unwrap_or_default();
         if rebuilt != RebuiltFiles::default() {
             self.count_repair();
+            self.join_next_round();
         }
 
         if rebuilt.has_leader_epochs {

@@ -140,6 +140,8 @@ impl ReplicaManager {
 
         on_disk(&partition, Partition::forget_refetched_end).await?;
 
+        let unopened = on_disk(&partition, Partition::retry_unopened_segments).await?;
+
         let segments = partition.reader().damaged_segments();
         let holes: Vec<_> = segments
             .iter()
@@ -177,7 +179,10 @@ impl ReplicaManager {
             // Apache Kafka and earlier releases never answer, and are more likely to be whole than this replica.
             diagnosis.better_leaders = healthy.iter().chain(&sources.absent).copied().collect();
 
-            if !is_compacted {
+            if unopened.is_some() {
+                // The file may have all its records, so they are neither replaced nor reported as lost.
+                diagnosis.obstacle = unopened;
+            } else if !is_compacted {
                 let surveyed = survey(&partition, &segments, &mut sources, &mut diagnosis).await?;
                 repairable.extend(surveyed);
             } else if healthy.is_empty() && placed.leader == Some(self.node_id()) {
@@ -488,15 +493,14 @@ impl Partition {
 
     /// The offset below which this log's records are committed, and its leader epochs are those of the leader.
     fn confirmed_end(&self) -> Offset {
-        let role = self.role.read();
-        let is_compared = role.leader().is_some()
-            || role
-                .follower()
-                .is_some_and(|it| it.is_compared_with_leader());
-        if is_compared {
-            self.high_watermark()
-        } else {
-            Offset(0)
+        // The role stays locked, because the high watermark of another one would say nothing about these epochs.
+        if let Some(_leader) = self.leader_state() {
+            return self.high_watermark();
+        }
+
+        match self.follower_state() {
+            Some(follower) if follower.is_compared_with_leader() => self.high_watermark(),
+            Some(_) | None => Offset(0),
         }
     }
 
@@ -508,11 +512,7 @@ impl Partition {
     /// Cancels a running resync. A copy from a damaged leader would never end, and keep this replica from following
     /// meanwhile.
     fn end_resync_for_repair(&self) {
-        let leader_epoch = self
-            .role
-            .read()
-            .follower()
-            .map(|follower| follower.followed.leader_epoch);
+        let leader_epoch = self.followed().map(|it| it.leader_epoch);
         if let Some(leader_epoch) = leader_epoch
             && self.is_resyncing()
         {
@@ -531,9 +531,7 @@ impl Partition {
             .iter()
             .any(|damage| damage.kind == DamageKind::LostEnd);
         let is_compared = self
-            .role
-            .read()
-            .follower()
+            .follower_state()
             .is_some_and(|it| it.is_compared_with_leader());
         if has_lost_end && is_compared && !self.lags() {
             match log.forget_lost_end() {

@@ -9,8 +9,10 @@ use dohle_log::DamageKind;
 use dohle_model::{BrokerId, Offset, TopicPartition};
 use dohle_protocol::ErrorCode;
 
+use crate::completeness::Wait;
 use crate::directories::hosted_directory::HostedDirectory;
-use crate::partition::{Partition, Role};
+use crate::partition::Partition;
+use crate::partition::role::Standing;
 use crate::replica_manager::ReplicaManager;
 
 const NO_LEADER: &str = "the partition has no leader; if that lasts while all its replicas run, an unclean election chooses the best log";
@@ -96,10 +98,16 @@ impl ReplicaManager {
             .filter_map(|(it, _)| it.upgrade())
             .collect();
 
+        let image = self.newest_image();
+        let wait_of = |partition: &Partition| {
+            let topic = image.topic_by_id(partition.topic_id())?;
+            partition.wait_after_loss(self.node_id(), topic.partition(partition.index())?, &image)
+        };
+
         damaged
             .iter()
             .filter(|it| !it.is_closed())
-            .flat_map(|partition| partition.damage_reports())
+            .flat_map(|partition| partition.damage_reports(wait_of(partition)))
             .collect()
     }
 
@@ -152,7 +160,8 @@ impl ReplicaManager {
 }
 
 impl Partition {
-    fn damage_reports(&self) -> Vec<DamageReport> {
+    /// The damage of this replica, whose partition may `wait` because of a lost end.
+    fn damage_reports(&self, wait: Option<Wait>) -> Vec<DamageReport> {
         let diagnosis = self.diagnosis();
         let repair = Prospect::Repair {
             obstacle: diagnosis.obstacle,
@@ -184,8 +193,11 @@ impl Partition {
                 DamageKind::Accepted => {}
                 DamageKind::Reused => add(start..end, &Prospect::Reused),
                 DamageKind::LostEnd => {
-                    let has_no_leader = matches!(*self.role.read(), Role::Idle);
-                    let obstacle = has_no_leader.then(|| NO_LEADER.to_owned());
+                    let obstacle = match wait {
+                        Some(wait) => Some(wait.to_string()),
+                        None if self.standing() == Standing::Idle => Some(NO_LEADER.to_owned()),
+                        None => None,
+                    };
                     add(start..end, &Prospect::Repair { obstacle });
                 }
                 DamageKind::Unreadable => {
@@ -218,7 +230,7 @@ impl Partition {
         let includes = |report: &DamageReport| {
             report.offsets.start <= start && offsets.end <= report.offsets.end
         };
-        let mut reports = self.damage_reports().into_iter().filter(includes);
+        let mut reports = self.damage_reports(None).into_iter().filter(includes);
         let report = reports.find(|report| !matches!(report.prospect, Prospect::Repair { .. }));
         let report = report.ok_or(AcceptLossError::NotLost)?;
         if start >= offsets.end {

@@ -77,6 +77,8 @@ struct Inode {
     is_cold: bool,
     /// Whether reads fail.
     is_broken: bool,
+    /// Whether the file cannot be opened.
+    is_forbidden: bool,
 }
 
 type SharedInode = Arc<Mutex<Inode>>;
@@ -313,6 +315,16 @@ impl SimulatedDisk {
         inode.lock().is_broken = true;
     }
 
+    /// Takes the permissions of a file away, or gives them back. Those who have opened it can go on.
+    ///
+    /// # Panics
+    /// If the file does not exist.
+    pub fn set_forbidden(&self, path: &Path, is_forbidden: bool) {
+        let state = self.state.lock();
+        let inode = state.files.get(path.as_os_str()).expect("the file exists");
+        inode.lock().is_forbidden = is_forbidden;
+    }
+
     /// Drops the page cache: the next read of each file has to wait.
     pub fn drop_memory(&self) {
         self.state
@@ -500,6 +512,9 @@ impl Disk for SimulatedDisk {
         let existing = state.files.get(path.as_os_str()).cloned();
         let inode = match (existing, mode) {
             (Some(_), OpenMode::CreateNew) => return Err(io::ErrorKind::AlreadyExists.into()),
+            (Some(inode), _) if inode.lock().is_forbidden => {
+                return Err(io::ErrorKind::PermissionDenied.into());
+            }
             (Some(inode), _) => inode,
             (None, OpenMode::Read | OpenMode::ReadWrite) => {
                 return Err(io::ErrorKind::NotFound.into());

@@ -1,5 +1,10 @@
 //! Tests of the decisions about remote segments.
 
+#![expect(
+    clippy::disallowed_methods,
+    reason = "a manifest is tested without its gate"
+)]
+
 use proptest::prelude::*;
 
 use super::*;

@@ -179,9 +179,7 @@ impl ReplicaTask {
         let NewBackup::UnderWay { snapshot, uploaded } = &leadership.new_backup else {
             self.note_log_end();
 
-            let snapshot = self
-                .on_disk(|partition| partition.change_log(|log| Ok(log.snapshot())))
-                .await?;
+            let snapshot = self.on_disk(|partition| partition.log_snapshot()).await?;
             leadership.new_backup = NewBackup::UnderWay {
                 snapshot: Box::new(snapshot),
                 uploaded: Vec::new(),

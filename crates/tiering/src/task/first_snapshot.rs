@@ -14,7 +14,7 @@ impl ReplicaTask {
         let offset = self.partition.reader().first_base_offset();
         match self.state_at(offset).await {
             Ok(state) => {
-                self.on_disk(move |it| it.change_log(|log| log.restore_first_snapshot(&state)))
+                self.on_disk(move |it| it.restore_first_snapshot(&state))
                     .await
             }
             // The disk must not fill up for records that the bucket cannot provide in any case.

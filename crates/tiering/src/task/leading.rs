@@ -200,9 +200,7 @@ impl ReplicaTask {
         if let Some(newest_ms) = newest_ms
             && self.partition.reader().lacks_newest_remote()
         {
-            let note = move |it: &Partition| {
-                it.change_log(|it| it.note_newest_remote(log.local_base, newest_ms))
-            };
+            let note = move |it: &Partition| it.note_newest_remote(log.local_base, newest_ms);
             self.on_disk(note).await?;
         }
 

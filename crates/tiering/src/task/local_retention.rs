@@ -47,9 +47,7 @@ impl ReplicaTask {
         if wants_uploads(&self.partition.config())
             && reader.first_base_offset() < reader.log_end_offset()
         {
-            let find = move |it: &Partition| {
-                it.change_log(|log| log.locally_expired_end(it.high_watermark(), now_ms))
-            };
+            let find = move |it: &Partition| it.locally_expired_end(now_ms);
             end = Some(self.on_disk(find).await?).filter(|end| *end > reader.first_base_offset());
         }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dohle_bucket::BucketError;
 use dohle_log::LogState;
 use dohle_model::{LeaderEpoch, Offset};
-use dohle_replication::RestoredStart;
+use dohle_replication::{Conduct, RestoredStart, Situation, Wait, conduct};
 use futures_util::{FutureExt, StreamExt, stream};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
@@ -25,7 +25,7 @@ use crate::tails::{LogEnd, Tail, batches_in, continuation};
 const CHUNKS_IN_FLIGHT: usize = 4;
 
 /// The time in which a replica waits for the bucket before it leads.
-pub(super) struct Wait {
+pub(super) struct Restoration {
     epoch: LeaderEpoch,
     since: Instant,
     /// The first segment of the backup with whose beginning the log has been filled.
@@ -37,11 +37,11 @@ impl ReplicaTask {
     pub(super) async fn restore(
         &self,
         epoch: LeaderEpoch,
-        wait: &mut Option<Wait>,
+        wait: &mut Option<Restoration>,
     ) -> Result<(), TieringError> {
         wait.take_if(|wait| wait.epoch != epoch);
 
-        let wait = wait.get_or_insert(Wait {
+        let wait = wait.get_or_insert(Restoration {
             epoch,
             since: Instant::now(),
             backup: None,
@@ -54,7 +54,7 @@ impl ReplicaTask {
         } else {
             Ok(())
         };
-        let is_empty = is_empty || self.partition.reader().is_half_restored();
+        let is_empty = is_empty || self.is_empty();
 
         match filled {
             Ok(()) if self.log_end().offset > own_end => self.warn_of_foreign_token(own_end).await,
@@ -83,11 +83,17 @@ impl ReplicaTask {
 
     /// Whether the log has no records of its own.
     fn is_empty(&self) -> bool {
-        self.partition.reader().is_unconfirmed() || self.partition.reader().is_half_restored()
+        !self.partition.completeness().has_own_history()
+    }
+
+    /// Whether the log has neither records of its own nor any from the bucket, so that any manifest continues it.
+    fn is_blank(&self) -> bool {
+        let reader = self.partition.reader();
+        self.is_empty() && reader.log_start_offset() == reader.log_end_offset()
     }
 
     /// Whether the operator's time limit has passed.
-    fn is_waived(&self, wait: &Wait) -> bool {
+    fn is_waived(&self, wait: &Restoration) -> bool {
         self.replica
             .services
             .config()
@@ -95,19 +101,29 @@ impl ReplicaTask {
             .is_some_and(|limit| wait.since.elapsed() >= limit)
     }
 
-    /// Whether the time limit has passed, and this log can lead as it is. A half-filled log may have deleted keys, and
-    /// an empty one would hide all remote records. But an empty compacted log may merely have been restarted.
-    fn may_give_up(&self, wait: &Wait) -> bool {
-        let reader = self.partition.reader();
-        let expects_records = self.partition.config().remote_storage_enable || self.is_restored();
-        self.is_waived(wait)
-            && !(reader.is_half_restored() || (reader.is_unconfirmed() && expects_records))
+    /// What this replica waits for while the bucket does not provide it.
+    pub(super) fn wait_for_bucket(&self) -> Wait {
+        let situation = if self.partition.config().remote_storage_enable || self.is_restored() {
+            Situation::RemoteRecordsOverdue
+        } else {
+            Situation::BackupOverdue
+        };
+
+        match conduct(self.partition.completeness(), situation) {
+            Conduct::Waits(wait) => wait,
+            Conduct::GoesOn | Conduct::ReportsLoss => Wait::Bucket,
+        }
+    }
+
+    /// Whether the time limit has passed, and this log can lead as it is.
+    fn may_give_up(&self, wait: &Restoration) -> bool {
+        self.is_waived(wait) && self.wait_for_bucket() == Wait::Bucket
     }
 
     /// Ends a slow request of a log that may give up. Even a limit of 0 leaves a working bucket the time to answer.
     async fn limit<T>(
         &self,
-        wait: &Wait,
+        wait: &Restoration,
         request: impl Future<Output = Result<T, TieringError>>,
     ) -> Result<T, TieringError> {
         if !self.may_give_up(wait) {
@@ -165,7 +181,7 @@ impl ReplicaTask {
         claim.is_some_and(|claim| claim.generation > 0 || claim.is_read_only)
     }
 
-    async fn fill(&self, wait: &mut Wait) -> Result<(), TieringError> {
+    async fn fill(&self, wait: &mut Restoration) -> Result<(), TieringError> {
         let read = async {
             let permit = self.replica.services.manifests.acquire().await;
             Ok((self.read_manifest(wait.epoch).await?, permit))
@@ -210,10 +226,9 @@ impl ReplicaTask {
 
     async fn continue_after_segments(
         &self,
-        wait: &Wait,
+        wait: &Restoration,
         state: Option<LogState>,
     ) -> Result<(), TieringError> {
-        let reader = self.partition.reader();
         let own_end = self.log_end();
         let state = state.filter(|state| state.offset >= own_end.offset);
         let end = state
@@ -222,8 +237,7 @@ impl ReplicaTask {
 
         // The segments count even if the tails cannot be read.
         let tails = self.limit(wait, self.tails_after(end, wait.epoch)).await;
-        let is_refilled =
-            reader.is_unconfirmed() && tails.as_ref().is_ok_and(|tails| !tails.is_empty());
+        let is_refilled = self.is_blank() && tails.as_ref().is_ok_and(|tails| !tails.is_empty());
         if let Some(state) = state
             && (state.offset > own_end.offset || is_refilled)
         {
@@ -237,7 +251,7 @@ impl ReplicaTask {
     /// Returns the state after the remote segments if they continue the log.
     async fn remote_state(&self, manifest: &Manifest) -> Result<Option<LogState>, TieringError> {
         let log = LocalLog::of(self.partition.reader());
-        if !self.partition.reader().is_unconfirmed() && !manifest.continues(&log) {
+        if !self.is_blank() && !manifest.continues(&log) {
             return Ok(None);
         }
 
@@ -257,7 +271,7 @@ impl ReplicaTask {
 
     async fn replace_by_backup(
         &self,
-        wait: &mut Wait,
+        wait: &mut Restoration,
         manifest: &Manifest,
     ) -> Result<(), TieringError> {
         if !manifest.has_backup() {

@@ -55,9 +55,7 @@ impl ReplicaTask {
             None => {
                 if is_due && leadership.cut.is_none() {
                     self.note_log_end();
-                    let cut = self
-                        .on_disk(|partition| partition.change_log(|log| Ok(log.cut())))
-                        .await?;
+                    let cut = self.on_disk(|partition| partition.log_cut()).await?;
                     leadership.cut = Some(cut);
                 }
 

@@ -1,8 +1,9 @@
 //! Uploads the objects of one segment, and reads the tail of a quiet partition.
 
 use bytes::Bytes;
-use dohle_log::{ChunkContent, PartitionLog, ReadError, SegmentPart};
+use dohle_log::{ChunkContent, ReadError, SegmentPart};
 use dohle_model::{LeaderEpoch, Offset};
+use dohle_replication::Partition;
 use dohle_seams::RandomnessExt;
 use futures_util::future::try_join;
 use futures_util::{FutureExt, TryStreamExt, stream};
@@ -68,13 +69,7 @@ impl ReplicaTask {
         let flushed = self.on_disk(|partition| Ok(partition.flush_log())).await?;
         flushed.map_err(|error| TieringError::Local(error.to_string()))?;
 
-        let note = |log: &mut PartitionLog| {
-            log.note_synced_segments();
-            Ok(())
-        };
-
-        self.on_disk(move |partition| partition.change_log(note))
-            .await
+        self.on_disk(Partition::note_synced_segments).await
     }
 
     async fn read_chunk(

@@ -1,5 +1,7 @@
 //! Tiered storage on either side.
 
+use dohle_metadata::features::{BUCKET_GUARDS_FROM, DOHLE_VERSION};
+
 use super::{EVENTS, TOPIC, catch_up, mirror};
 use crate::site::operator::Settings;
 use crate::site::{Layout, ONE, Site, THREE, simulate, until, wait_for};
@@ -46,6 +48,28 @@ fn remote_records_of_a_source_are_copied() {
             assert_eq!(west.read(EVENTS).await.values(), ["a", "b", "c"]);
         },
     );
+}
+
+#[test]
+fn new_topic_of_a_mirror_does_not_wait_for_the_bucket() {
+    let with_bucket = Layout {
+        properties: PROPERTIES,
+        ..ONE
+    };
+
+    simulate(4, [ONE, with_bucket], async |east, west| {
+        west.create_mirror(east, &[]).await;
+        west.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
+        west.objects().bucket.set_outage(true);
+
+        // Its partition begins in a leader epoch above those of the source.
+        east.create_topic(TOPIC, 1, &[("cleanup.policy", "compact")])
+            .await;
+        east.write(EVENTS, &["a"]).await;
+
+        west.wait_for_copy(east, EVENTS).await;
+        assert_eq!(west.read(EVENTS).await.values(), ["a"]);
+    });
 }
 
 #[test]

@@ -99,6 +99,7 @@ impl Site<'_> {
                     disk.flip_bit(&path, usize::try_from(self.below(last as u64 + 1)).unwrap());
                 }
             }
+            #[expect(clippy::disallowed_methods, reason = "the folder is lost")]
             Wound::LostFolder => return disk.remove_directory_all(folder).unwrap(),
         }
 

@@ -14,7 +14,7 @@ use crate::folder::base_offset_of;
 use crate::leader_epochs::LeaderEpochs;
 use crate::producers;
 use crate::recovery::segment_checkpoint::SyncedSegment;
-use crate::segment::{ExpectedEpochs, Segment};
+use crate::segment::{Segment, epochs_around};
 use crate::waiting::Waiting;
 
 impl LogLoader<'_> {
@@ -209,7 +209,7 @@ impl LogLoader<'_> {
         for (at, segment) in segments.iter().enumerate() {
             let covered = segment.base_offset()..segment.next_offset();
             if self.damage.has_hole_in(&covered) {
-                let expected = ExpectedEpochs::around(segments, at, epochs.entries().to_vec());
+                let expected = epochs_around(segments, at, epochs.entries().to_vec());
                 let mut check = SegmentCheck::new(segment, expected, self.damage.clone())?;
                 check.advance(u64::MAX)?;
                 let findings = check.finish(&self.options.topic_partition);

@@ -114,8 +114,9 @@ fn batches_are_taken_up_to_the_first_that_does_not_fit() {
         ),
     ] {
         let records = [first.clone(), next].concat();
+        let accepted = inspect_batches(&records, Offset(5), Offset(1 << 40), LeaderEpoch(100));
         assert_eq!(
-            inspect_batches(&records, Offset(5), Offset(1 << 40), LeaderEpoch(100)),
+            (accepted.size_bytes, accepted.obstacle),
             (first.len(), expected)
         );
     }

@@ -16,8 +16,8 @@ use tokio::time::Instant;
 use super::{CopyError, Cursor, LanePartition};
 use crate::copying::assigning::copied_topic;
 use crate::copying::checks::{
-    BatchObstacle, Failure, OFFSET_MAX, begins_with_corrupt_batch, doubtful_batch, gaps,
-    inspect_batches, is_same_batch,
+    BatchObstacle, Failure, OFFSET_MAX, begins_with_corrupt_batch, gaps, inspect_batches,
+    is_same_batch,
 };
 use crate::copying::{LedPartition, Shared};
 
@@ -132,34 +132,29 @@ impl LanePartition {
             && (1..self.fetch_size.bytes().unsigned_abs() as usize).contains(&records.len());
         let is_from_future =
             |it: BatchHeader| (0..it.partition_leader_epoch).contains(&self.source_epoch.0);
-        let inspect = || match inspect_batches(&records, cursor.end, source_end, topic.base_epoch) {
-            (0, None) if is_cut_short => (0, Some(BatchObstacle::Malformed)),
+        let accepted = inspect_batches(&records, cursor.end, source_end, topic.base_epoch);
+        let malformed = (0, Some(BatchObstacle::Malformed));
+        let mut found = match (accepted.size_bytes, accepted.obstacle) {
+            _ if is_corrupt || misplaced.is_some() => malformed,
+            (0, None) if is_cut_short => malformed,
             (0, Some(BatchObstacle::LateEpoch))
                 if BatchHeader::decode(&records).is_ok_and(is_from_future) =>
             {
-                (0, Some(BatchObstacle::Malformed))
+                malformed
             }
             other => other,
-        };
-
-        let mut found = if is_corrupt || misplaced.is_some() {
-            (0, Some(BatchObstacle::Malformed))
-        } else {
-            inspect()
         };
         let gap = led.unexplained_gap(shared, cursor.end, &records[..found.0]);
 
         // A response ends with its segment, so a gap before its last batch may be a wrong offset.
-        match doubtful_batch(&records, found.0, cursor.end) {
-            Some((0, header)) if header.last_offset() >= source_end.0 => {
-                found = (0, Some(BatchObstacle::Malformed))
-            }
-            Some((0, _)) if doubted.is_none() => {
+        match accepted.unconfirmed_position {
+            _ if found == malformed => {}
+            Some(0) if doubted.is_none() => {
                 cursor.doubted = records.first_chunk().copied();
                 found = (0, None);
             }
-            Some((position @ 1.., _)) => found = (position, None),
-            _ => {}
+            Some(position @ 1..) => found = (position, None),
+            Some(0) | None => {}
         }
 
         if let Some((position @ 1.., _)) = gap {
