@@ -712,6 +712,9 @@ impl FetcherTask {
                     ));
                 }
 
+                // If the last batch has come with a damaged leader epoch, the log would take it again and again.
+                self.have_leader_verify(partition, position.offset.plus(-1));
+
                 let diverging = (LeaderEpoch(answer.diverging_epoch.epoch), end);
                 let start = bounds.log_start_offset;
                 let truncate = move |partition: &Partition| {
