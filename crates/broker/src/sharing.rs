@@ -35,7 +35,7 @@ use dohle_share_partitions::{
     SessionKey, Settings, ShareSessionCache, TopicIdPartition,
 };
 use futures_util::future::join_all;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -217,7 +217,6 @@ impl SharePartitionManager {
             dead_letters,
             origin: Instant::now(),
             acknowledged: Default::default(),
-            unrecorded_reads: Mutex::default(),
             budget: effective.load().memory_budget().map(ShareBudget::new),
         });
 

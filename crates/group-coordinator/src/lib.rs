@@ -63,7 +63,7 @@ pub use error::GroupError;
 pub use offsets::backup::{SavedOffset, SavedOffsets};
 pub use rebalances::RebalanceHistory;
 pub use service::{GroupCoordinator, RequestInfo};
-pub use share::persister::SharePersister;
+pub use share::persister::{InitialPosition, SharePersister};
 pub use stale_records::{RawRecord, StaleRecords};
 pub use streams::heartbeat::StreamsHeartbeatReply;
 pub use streams::topology::MISSING_INTERNAL_TOPICS;

@@ -12,6 +12,7 @@ pub(crate) mod repair;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use dohle_model::Offset;
 use dohle_seams::Fault;
@@ -152,6 +153,18 @@ impl KnownDamage {
             .any(|hole| overlap(&hole.offsets, offsets).is_some())
     }
 
+    /// Whether all of the offsets are in holes.
+    pub(crate) fn is_hole(&self, offsets: &Range<Offset>) -> bool {
+        let mut reached = offsets.start;
+        for hole in self.holes() {
+            if hole.offsets.contains(&reached) {
+                reached = hole.offsets.end;
+            }
+        }
+
+        reached >= offsets.end
+    }
+
     /// The first unreadable records among `offsets`.
     pub(crate) fn first_unreadable_in(&self, offsets: &Range<Offset>) -> Option<Range<Offset>> {
         let mut unreadable = self
@@ -261,6 +274,13 @@ impl LogReader {
         self.has_unreadable_in(&(self.log_start_offset()..Offset(i64::MAX)))
     }
 
+    /// A counter that rises whenever the known damage changes. If it has risen since a read, that may have returned
+    /// damaged bytes, even though the log is repaired by now.
+    #[must_use]
+    pub fn damage_changes(&self) -> u32 {
+        self.damage_changes.load(Ordering::Acquire)
+    }
+
     pub(crate) fn has_unreadable_in(&self, offsets: &Range<Offset>) -> bool {
         self.damage
             .load()
@@ -275,6 +295,7 @@ impl LogReader {
     pub(crate) fn set_damage(&self, damage: KnownDamage) {
         self.damage
             .store((!damage.is_empty()).then(|| Arc::new(damage)));
+        self.damage_changes.fetch_add(1, Ordering::AcqRel);
     }
 }
 

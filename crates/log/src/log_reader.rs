@@ -1,12 +1,13 @@
 //! The readable side of a log: its bounds, segments and leader epochs. Reads never wait for an append.
 
 mod listing;
+mod verifying;
 
 use std::io;
 use std::ops::{ControlFlow, Range};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
 
 use arc_swap::{ArcSwap, ArcSwapOption, Guard};
 use dohle_model::{LeaderEpoch, Offset};
@@ -199,6 +200,8 @@ pub struct LogReader {
     pub(crate) remote: RemoteState,
     /// The known damage; `None` if there is none, as in nearly all logs.
     pub(crate) damage: ArcSwapOption<KnownDamage>,
+    /// See [`Self::damage_changes`].
+    pub(crate) damage_changes: AtomicU32,
 }
 
 impl LogReader {
@@ -221,6 +224,7 @@ impl LogReader {
             stored_last_epoch: None,
             remote: RemoteState::default(),
             damage: ArcSwapOption::empty(),
+            damage_changes: AtomicU32::new(0),
         }
     }
 

@@ -157,7 +157,9 @@ pub(crate) struct PendingBatches {
     pub(crate) first_timestamp: Option<i64>,
 }
 
-fn invalid_batch(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
+pub(crate) fn invalid_batch(
+    error: impl Into<Box<dyn std::error::Error + Send + Sync>>,
+) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }
 

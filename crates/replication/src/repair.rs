@@ -18,12 +18,13 @@ use dohle_config::ServerConfig;
 use dohle_log::DamageKind;
 use dohle_metadata::PartitionImage;
 use dohle_model::{BrokerId, Offset};
+use dohle_seams::OffloadExt;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until};
 
 use crate::following::fetch_session::PartitionKey;
-use crate::partition::Partition;
+use crate::partition::{Partition, PartitionError};
 use crate::traffic::rate_limit::RateLimit;
 
 /// The bytes that a check or a repair passes between two looks at its rate.
@@ -96,6 +97,8 @@ struct Diagnosis {
 struct CheckRequest {
     partition: Weak<Partition>,
     offsets: Range<Offset>,
+    /// A channel that never sends. Its receiver learns of the end of the check when the request is dropped.
+    _completion: Option<Arc<oneshot::Sender<()>>>,
 }
 
 impl Partition {
@@ -118,6 +121,7 @@ impl Partition {
             requested.push_back(CheckRequest {
                 partition: self.this.clone(),
                 offsets,
+                _completion: None,
             });
             repairs.has_request.notify_one();
         }
@@ -126,6 +130,45 @@ impl Partition {
     /// Has the segment with this offset checked at once, because reading it has failed.
     pub fn suspect_damage(&self, offset: Offset) {
         self.request_check(offset..offset.plus(1));
+    }
+
+    /// Like [`Self::suspect_damage`], and waits until the log knows what the check has found.
+    pub async fn check_segment_at(&self, offset: Offset) {
+        let (completion, completed) = oneshot::channel();
+        let repairs = self.repairs();
+        repairs.requested.lock().push_back(CheckRequest {
+            partition: self.this.clone(),
+            offsets: offset..offset.plus(1),
+            _completion: Some(Arc::new(completion)),
+        });
+        repairs.has_request.notify_one();
+
+        // The only outcome is the error that the sender is gone.
+        let _ = completed.await;
+    }
+
+    /// Verifies offsets on a thread of the log directory, as [`LogReader::verify_offsets`] describes.
+    ///
+    /// # Errors
+    /// If a batch is damaged or cannot be read, or if the log directory has failed.
+    ///
+    /// [`LogReader::verify_offsets`]: dohle_log::LogReader::verify_offsets
+    pub async fn verify_offsets(
+        self: &Arc<Self>,
+        ranges: Vec<Range<Offset>>,
+    ) -> Result<(), PartitionError> {
+        let partition = Arc::clone(self);
+        let verify = move || {
+            let _reading = partition.directory().reading();
+            let verified = partition.reader().verify_offsets(&ranges);
+            verified.map_err(|error| partition.read_error(error))
+        };
+
+        let directory = self.directory();
+        let verified = directory
+            .unless_failed(directory.pools().reads.run(verify))
+            .await;
+        verified.unwrap_or_else(|| Err(self.why_not_leading()))
     }
 
     /// Whether the log has damage that a repair or an operator has yet to deal with.

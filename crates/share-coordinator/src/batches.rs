@@ -85,6 +85,19 @@ impl StateBatches {
         }
     }
 
+    /// Removes the complete offsets that follow `start_offset` without a gap. Returns the offset after them.
+    pub(crate) fn advance_from(&mut self, mut start_offset: i64) -> i64 {
+        for batch in &self.0 {
+            if batch.first_offset > start_offset || !COMPLETE.contains(&batch.delivery_state) {
+                break;
+            }
+            start_offset = batch.last_offset.saturating_add(1);
+        }
+
+        self.remove_below(start_offset);
+        start_offset
+    }
+
     /// The number of offsets whose delivery is complete.
     pub(crate) fn complete_count(&self) -> i32 {
         let complete = self

@@ -24,6 +24,7 @@ mod batches;
 mod config;
 mod key;
 mod operations;
+mod position;
 mod records;
 mod service;
 mod shard;
@@ -39,5 +40,6 @@ pub use operations::{
     InitialState, ShareState, ShareStateError, StateSummary, StateUpdate,
     UNINITIALIZED_DELIVERY_COMPLETE_COUNT, UNINITIALIZED_START_OFFSET,
 };
+pub use position::reconcile;
 pub use service::{ShareCoordinator, StateFuture};
 pub use shard::TopicView;

@@ -7,7 +7,6 @@ use dohle_model::LeaderEpoch;
 use dohle_protocol::ErrorCode;
 
 use crate::StateBatch;
-use crate::batches::StateBatches;
 
 /// The start offset of a share partition whose leader has yet to choose one, by the group's `share.auto.offset.reset`.
 pub const UNINITIALIZED_START_OFFSET: i64 = -1;
@@ -21,6 +20,9 @@ pub struct InitialState {
     pub state_epoch: i32,
     /// The first offset to deliver, or [`UNINITIALIZED_START_OFFSET`].
     pub start_offset: i64,
+    /// The leader epoch to which the start offset belongs. Without one, the coordinator takes the latest that it
+    /// knows. That may be too low, which repeats jobs but skips none.
+    pub offsets_epoch: Option<LeaderEpoch>,
 }
 
 /// A change that the leader of a partition makes to a share partition. Repeating it changes nothing.
@@ -75,29 +77,6 @@ pub struct ShareState {
     /// The leader epoch of the latest write or initialization. Offsets beyond the end of that epoch are those of lost
     /// records. `None` if Kafka's coordinator or one of version 0.2.0 has written last.
     pub offsets_epoch: Option<LeaderEpoch>,
-}
-
-impl ShareState {
-    /// Removes the offsets from `end` on. If there were any, returns how many of the others from the start offset on
-    /// are acknowledged or archived.
-    pub fn truncate(&mut self, end: i64) -> Option<i32> {
-        if self.start_offset <= end
-            && self
-                .state_batches
-                .last()
-                .is_none_or(|last| last.last_offset < end)
-        {
-            return None;
-        }
-
-        let mut batches =
-            StateBatches::combined(std::mem::take(&mut self.state_batches), self.start_offset);
-        batches.remove_from(end);
-        self.start_offset = self.start_offset.min(end);
-        self.state_batches = batches.as_slice().to_vec();
-
-        Some(batches.complete_count())
-    }
 }
 
 /// The stored state of a share partition without its batches.

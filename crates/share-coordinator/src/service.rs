@@ -114,7 +114,8 @@ impl ShareCoordinator {
         key.state_partition(count.unwrap_or(shared.config.topic_partitions.max(1)))
     }
 
-    /// Replaces the state of a share partition. Fails with `FENCED_STATE_EPOCH` if its state epoch is higher.
+    /// Replaces the state of a share partition. Fails with `FENCED_STATE_EPOCH` if its state epoch is higher, and
+    /// with `FENCED_LEADER_EPOCH` if its offsets are from a later leader epoch.
     pub fn initialize(&self, key: SharePartitionKey, state: InitialState) -> StateFuture<()> {
         self.operate("initialize share group state", key, |responder| {
             Operation::Initialize(state, responder)

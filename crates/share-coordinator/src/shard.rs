@@ -159,9 +159,12 @@ impl ShareShard {
         not_negative(state.state_epoch, ShareStateError::NEGATIVE_STATE_EPOCH)?;
 
         let earlier = self.states.get(key);
-        earlier.map_or(Ok(()), |earlier| {
-            earlier.check_state_epoch(state.state_epoch)
-        })?;
+        if let Some(earlier) = earlier {
+            earlier.check_state_epoch(state.state_epoch)?;
+            if let Some(epoch) = state.offsets_epoch {
+                earlier.check_offsets_epoch(epoch)?;
+            }
+        }
         self.check_exists(key)?;
 
         // The group exists by now. Its own coordinator refuses new ones.
@@ -210,7 +213,9 @@ impl ShareShard {
             .ok_or(ShareStateError::WRITE_UNINITIALIZED)?;
         state.check_leader_epoch(update.leader_epoch)?;
         state.check_state_epoch(update.state_epoch)?;
-        state.check_offsets_epoch(&update)?;
+        if update.is_epoch_current {
+            state.check_offsets_epoch(update.leader_epoch)?;
+        }
         self.check_exists(key)?;
 
         if update.state_batches.iter().any(|batch| batch.is_empty()) {

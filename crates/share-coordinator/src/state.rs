@@ -11,7 +11,7 @@ use crate::batches::StateBatches;
 use crate::records::{RecordValue, ShareRecord, ShareSnapshot, ShareUpdate};
 use crate::{
     InitialState, SharePartitionKey, ShareState, ShareStateError, StateSummary, StateUpdate,
-    UNINITIALIZED_DELIVERY_COMPLETE_COUNT, UNINITIALIZED_START_OFFSET,
+    UNINITIALIZED_DELIVERY_COMPLETE_COUNT, UNINITIALIZED_START_OFFSET, reconcile,
 };
 
 /// The leader epoch of an update that does not change it.
@@ -116,12 +116,10 @@ impl StoredState {
         }
     }
 
-    /// Fences a leader that is older than the offsets, although no successor has read them yet. Its own offsets would
-    /// be mistaken for those of the successor's log.
-    pub(crate) fn check_offsets_epoch(&self, write: &StateUpdate) -> Result<(), ShareStateError> {
-        let is_deposed =
-            write.is_epoch_current && Some(write.leader_epoch) < self.current.offsets_epoch;
-        if is_deposed {
+    /// Fences offsets from an earlier leader epoch than the stored ones, although no successor has read those yet.
+    /// They would be mistaken for offsets of the successor's log.
+    pub(crate) fn check_offsets_epoch(&self, epoch: LeaderEpoch) -> Result<(), ShareStateError> {
+        if Some(epoch) < self.current.offsets_epoch {
             Err(ShareStateError::FENCED_LEADER_EPOCH)
         } else {
             Ok(())
@@ -152,6 +150,8 @@ impl StoredState {
         now_ms: i64,
     ) -> ShareSnapshot {
         let has_start_offset = state.start_offset != UNINITIALIZED_START_OFFSET;
+        let known_epoch = earlier.map_or(in_metadata, |earlier| earlier.known_epoch(in_metadata));
+
         ShareSnapshot {
             snapshot_epoch: earlier.map_or(0, Self::next_snapshot_epoch),
             state_epoch: state.state_epoch,
@@ -165,7 +165,7 @@ impl StoredState {
             create_timestamp_ms: now_ms,
             write_timestamp_ms: now_ms,
             state_batches: StateBatches::default(),
-            offsets_epoch: earlier.map_or(in_metadata, |earlier| earlier.known_epoch(in_metadata)),
+            offsets_epoch: state.offsets_epoch.or(known_epoch),
         }
     }
 
@@ -270,11 +270,11 @@ impl StoredState {
             create_timestamp_ms: after_ms,
             ..self.cold_snapshot(after_ms)
         };
-        snapshot.start_offset = snapshot.start_offset.min(end);
-        snapshot.state_batches.remove_from(end);
 
-        if snapshot.start_offset != UNINITIALIZED_START_OFFSET {
-            snapshot.delivery_complete_count = snapshot.state_batches.complete_count();
+        if let Some(reconciled) = reconcile(&self.share_state(), end) {
+            snapshot.start_offset = reconciled.start_offset;
+            snapshot.state_batches = reconciled.batches();
+            snapshot.delivery_complete_count = reconciled.delivery_complete_count();
         }
 
         Some(snapshot)

@@ -8,8 +8,8 @@
 //! 2. [`Window::acquire`] locks records in those batches for the member.
 //! 3. [`Window::acknowledge`] applies the member's [`Acknowledgements`]. Without them, [`Window::expire_locks`] ends
 //!    the delivery.
-//! 4. [`Window::begin_write`] returns the changes for the share coordinator. Acknowledgements take effect when the
-//!    owner reports their write to [`Window::end_write`].
+//! 4. [`Window::begin_write`] returns the changes for the share coordinator. The owner first checks the batches of
+//!    what the write archives. Acknowledgements take effect when it reports the write to [`Window::end_write`].
 //! 5. In a group with a dead-letter queue (KIP-1191), [`Window::begin_dead_letters`] returns the records that were
 //!    rejected or have used up their deliveries.
 //!

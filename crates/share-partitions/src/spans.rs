@@ -241,12 +241,6 @@ impl Spans {
         }
     }
 
-    /// Removes the offsets from `offset` on.
-    pub(crate) fn remove_from(&mut self, offset: i64) {
-        let kept = self.split_at(offset);
-        self.0.truncate(kept);
-    }
-
     /// Frees unused memory, but not so eagerly that steady traffic allocates.
     pub(crate) fn shrink(&mut self) {
         let kept = 2 * self.0.len().max(IDLE_CAPACITY);

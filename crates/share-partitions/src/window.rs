@@ -8,6 +8,7 @@ mod acknowledging;
 mod acquiring;
 mod blocking;
 pub(crate) mod pausing;
+mod unchecked;
 mod writing;
 
 use std::time::Duration;
@@ -19,6 +20,7 @@ pub use blocking::Blockage;
 pub use pausing::Backoff;
 pub use writing::{DeadLetterRange, DeliveryState, StateBatch, StateWrite};
 
+use self::unchecked::Unchecked;
 use crate::spans::{DeadLetterCause, Lock, Outcome, Persistence, RecordState, Span, Spans};
 
 /// The settings of a group. They may change between any two calls.
@@ -101,6 +103,8 @@ pub struct Window {
     start: i64,
     /// Every offset from `start` to the end.
     spans: Spans,
+    /// The archived offsets that no write has had yet. They may be below `start`.
+    unchecked: Unchecked,
     /// The start offset that the share coordinator has confirmed.
     stored_start: Option<Offset>,
     /// The stored start offset and the stored batches are known to reach up to this offset.
@@ -124,6 +128,7 @@ impl Window {
         Self {
             start: start_offset.0,
             spans: Spans::default(),
+            unchecked: Unchecked::default(),
             stored_start: None,
             stored_end: start_offset.0,
             is_start_due: false,
@@ -204,6 +209,7 @@ impl Window {
             match &span.state {
                 RecordState::Acquired(lock) if lock.expires <= now => {
                     let outcome = settings.unlocked(lock, span.delivery_count);
+                    self.unchecked.note_outcome(&span.offsets, outcome);
                     span.state = settings
                         .backoff
                         .unlock(lock, outcome, span.delivery_count, now);

@@ -5,6 +5,7 @@
 
 pub(crate) mod history;
 mod kafka_leaders;
+pub(crate) mod leader_epochs;
 mod progress;
 pub(crate) mod sampling;
 mod searches;
@@ -423,17 +424,14 @@ fn describe_partition(
     }: &LagPartition,
     batches_left: &AtomicI64,
 ) -> Result<LagPartitionResult, PartitionError> {
-    partition.check_leadership(None)?;
+    let leader_epoch = partition.check_leadership(None)?;
 
     // With a high watermark that is too low, a group would seem to have less to do than it has.
     let wants_lag = epochs.is_empty() || !offsets.is_empty();
-    if wants_lag
-        && partition
-            .leader_epoch()
-            .is_some_and(|epoch| partition.is_high_watermark_behind(epoch))
-    {
+    if wants_lag && partition.is_high_watermark_behind(leader_epoch) {
         return Ok(LagPartitionResult {
             error_code: ErrorCode::OffsetNotAvailable.code(),
+            leader_epoch: leader_epoch.0,
             ..Default::default()
         });
     }
@@ -444,6 +442,7 @@ fn describe_partition(
     let mut result = LagPartitionResult {
         end_offset: end.0,
         last_stable_offset,
+        leader_epoch: leader_epoch.0,
         ..Default::default()
     };
 
@@ -465,14 +464,10 @@ fn describe_partition(
         }));
     }
 
-    // The coordinators themselves follow the truncations of a mirror.
-    let end_of = |epoch| {
-        let end = partition.end_of_earlier_epoch(epoch)?;
-        partition.mirror_epoch().is_none().then_some(end)
-    };
+    let end_of = |epoch: &i32| partition.end_of_earlier_epoch(LeaderEpoch(*epoch));
     result.epoch_ends = epochs
         .iter()
-        .map(|epoch| end_of(LeaderEpoch(*epoch)).map_or(-1, |end| end.0))
+        .map(|epoch| end_of(epoch).map_or(-1, |end| end.0))
         .collect();
 
     // Read last, so that records which were deleted during a search are not mistaken for markers.

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dohle_group_coordinator::{GroupCoordinator, GroupError, SharePersister};
+use dohle_group_coordinator::{GroupCoordinator, GroupError, InitialPosition, SharePersister};
 use dohle_metadata::Image;
-use dohle_model::{PartitionIndex, TopicId};
+use dohle_model::{LeaderEpoch, PartitionIndex, TopicId};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup as RequestedGroup;
 use dohle_protocol::messages::describe_share_group_offsets_response::{
@@ -22,7 +22,7 @@ use dohle_share_coordinator::{
 use tokio::time::{Instant, sleep};
 
 use crate::coordination::lag::share_states::{self, NO_END_OFFSET};
-use crate::coordination::lag::{self, LagMonitor};
+use crate::coordination::lag::{self, LagMonitor, leader_epochs};
 use crate::coordination::share_state::LEASE;
 
 /// How long the leader of a partition may take to name its end.
@@ -41,7 +41,7 @@ impl SharePersister for ShareGroupStates {
         group_id: &Arc<str>,
         (topic_id, partition): Partition,
         state_epoch: i32,
-        start_offset: i64,
+        position: InitialPosition,
     ) -> Result<(), GroupError> {
         let key = SharePartitionKey::new(Arc::clone(group_id), topic_id, partition);
         let earlier = self
@@ -53,13 +53,7 @@ impl SharePersister for ShareGroupStates {
 
         self.0
             .share_state
-            .initialize(
-                &key,
-                InitialState {
-                    state_epoch,
-                    start_offset,
-                },
-            )
+            .initialize(&key, initial_state(state_epoch, position, &earlier))
             .await
             .map_err(group_error)?;
 
@@ -102,16 +96,15 @@ impl SharePersister for ShareGroupStates {
             .map_err(group_error)
     }
 
-    async fn corrected_start_offset(
+    async fn leader_epochs(
         &self,
-        group_id: &Arc<str>,
-        partition: Partition,
-    ) -> Result<i64, GroupError> {
-        let key = SharePartitionKey::new(Arc::clone(group_id), partition.0, partition.1);
-        let summary = share_states::summaries(&self.0, &[key], END_OFFSET_TIMEOUT)
-            .await
-            .remove(0);
-        summary.map(|it| it.start_offset).map_err(group_error)
+        partitions: &[Partition],
+    ) -> BTreeMap<Partition, Result<LeaderEpoch, GroupError>> {
+        let epochs = leader_epochs::ask(&self.0, partitions).await;
+        epochs
+            .into_iter()
+            .map(|(partition, epoch)| (partition, epoch.map_err(GroupError::from)))
+            .collect()
     }
 
     async fn delete_state(
@@ -131,6 +124,36 @@ impl SharePersister for ShareGroupStates {
 
         self.outlast_leases().await;
         Ok(())
+    }
+}
+
+/// The state that replaces the one with the summary `earlier`.
+fn initial_state(
+    state_epoch: i32,
+    position: InitialPosition,
+    earlier: &StateSummary,
+) -> InitialState {
+    let (start_offset, offsets_epoch) = match position {
+        // The epoch stays, too, so that the leader still notices a loss of records.
+        InitialPosition::KeptOr(_) if earlier.start_offset != UNINITIALIZED_START_OFFSET => {
+            (earlier.start_offset, earlier.offsets_epoch)
+        }
+        InitialPosition::KeptOr(offset)
+        | InitialPosition::Reset {
+            offset,
+            leader_epoch: None,
+        } => (offset, None),
+        // The coordinator may have heard of a raised epoch before the leader, and would fence the reset.
+        InitialPosition::Reset {
+            offset,
+            leader_epoch,
+        } => (offset, leader_epoch.max(earlier.offsets_epoch)),
+    };
+
+    InitialState {
+        state_epoch,
+        start_offset,
+        offsets_epoch,
     }
 }
 

@@ -1,6 +1,5 @@
 //! The persister: takes operations on the state of share partitions to their coordinators, on this broker or on others.
 
-pub(crate) mod local;
 pub(crate) mod messages;
 pub(crate) mod operations;
 mod remote;
@@ -22,7 +21,6 @@ use dohle_share_coordinator::{
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use self::local::LocalCalls;
 use self::operations::{StateDeletion, StateOperation, StateRead, SummaryRead};
 use self::remote::RemoteCalls;
 use crate::metadata::internal_topics::SHARE_GROUP_STATE;
@@ -61,7 +59,7 @@ struct Shared {
     /// False if `group.share.persister.class.name` asks for Kafka's persister that stores nothing.
     stores_state: bool,
     node_id: BrokerId,
-    local: LocalCalls,
+    local: ShareCoordinator,
     image: Arc<ArcSwap<Image>>,
     published: watch::Receiver<i64>,
     topic_creation: Arc<TopicCreation>,
@@ -106,7 +104,7 @@ impl ShareStatePersister {
         Self(Arc::new(Shared {
             stores_state,
             node_id: config.node_id,
-            local: LocalCalls::new(local, peers.controller.clone(), published.clone()),
+            local,
             image: Arc::clone(&peers.routes.image),
             published,
             topic_creation,
@@ -124,7 +122,7 @@ impl ShareStatePersister {
     }
 
     /// This broker's coordinator, for the requests of other brokers.
-    pub(crate) fn local(&self) -> &LocalCalls {
+    pub(crate) fn local(&self) -> &ShareCoordinator {
         &self.0.local
     }
 
@@ -227,7 +225,7 @@ impl Shared {
     ) -> Result<O::Output, ShareStateError> {
         match self.find_coordinator(key) {
             Some(coordinator) if coordinator == self.node_id => {
-                self.local.call(key.clone(), operation).await
+                operation.start(&self.local, key.clone()).await
             }
             Some(coordinator) => tokio::select! {
                 biased;
@@ -248,7 +246,7 @@ impl Shared {
         };
 
         topic
-            .partition(PartitionIndex(self.local.coordinator().partition_for(key)))?
+            .partition(PartitionIndex(self.local.partition_for(key)))?
             .leader
     }
 

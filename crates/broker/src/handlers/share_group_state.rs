@@ -78,7 +78,7 @@ pub(super) fn handle<O: StateOperation>(
         for (index, data) in operations {
             let key = SharePartitionKey::new(Arc::clone(&group_id), topic_id, index);
             partitions.push((topic_id, index));
-            started.push(coordinator.call(key, O::from_data(data)));
+            started.push(O::from_data(data).start(coordinator, key));
         }
     }
 

@@ -449,7 +449,7 @@ impl ShareFetch {
             // The start of the log has just moved, and the next look follows it.
             None | Some(Err(ReadError::OutOfRange { .. })) => return Fetched::Nothing,
             Some(Err(ReadError::Remote(error))) => return self.await_download(index, &error),
-            Some(Err(error)) => return Fetched::Failed(error_code(&share.log().read_error(error))),
+            Some(Err(error)) => return self.await_repair(index, error),
         };
 
         if listed.is_empty() {
@@ -490,6 +490,19 @@ impl ShareFetch {
                 ..slice
             },
         )
+    }
+
+    /// Skips a target whose records cannot be read, so that its client does not ask again at once.
+    fn await_repair(&mut self, index: usize, error: ReadError) -> Fetched {
+        let target = &mut self.targets[index];
+        target.is_skipped = true;
+        target.share.leave(&self.waiter);
+
+        match error_code(&target.share.log().read_error(error)) {
+            // Java's consumer would throw this error at its application, although the jobs only have to wait.
+            ErrorCode::CorruptMessage => Fetched::Failed(ErrorCode::KafkaStorageError),
+            code => Fetched::Failed(code),
+        }
     }
 
     /// Skips a target until a download of its partition has ended. Other targets do not wait for the bucket.

@@ -3,6 +3,7 @@
 //! Requests work on the window themselves, under a lock that is never held during a read of the log. A fetch claims the
 //! share partition for its read instead, so that others do not read the same records in vain.
 
+mod checking;
 mod loading;
 mod marking;
 mod unloading;
@@ -10,7 +11,6 @@ mod verifying;
 mod writing;
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::{Wake, Waker};
@@ -49,9 +49,6 @@ pub(super) struct Services {
     pub(super) origin: Instant,
     /// The acknowledged offsets, by the code of their type.
     pub(super) acknowledged: [AtomicU64; 5],
-    /// The share partitions that a leadership has read although their summary names no such epoch, each with the
-    /// epoch in which that leadership began.
-    pub(super) unrecorded_reads: Mutex<BTreeMap<SharePartitionKey, LeaderEpoch>>,
     /// The budget for share groups. `None` unless the memory of the node is limited.
     pub(super) budget: Option<ShareBudget>,
 }
@@ -164,6 +161,9 @@ struct State {
     state_epoch: Option<i32>,
     /// The epoch with which the state is read and written.
     leader_epoch: LeaderEpoch,
+    /// The log's count of [changes of its damage](dohle_log::LogReader::damage_changes), from before the reads on which
+    /// the window depends.
+    damage_changes: u32,
     lease: Lease,
     /// Whether the task that writes is to renew the lease, even without a write.
     wants_verification: bool,
@@ -329,6 +329,7 @@ impl SharePartition {
             counted_ranges: 0,
             state_epoch: None,
             leader_epoch,
+            damage_changes: log.reader().damage_changes(),
             lease: Lease::default(),
             wants_verification: false,
             is_claimed: false,
@@ -613,6 +614,7 @@ impl SharePartition {
             return Availability::Verifying(state.lease.await_renewal(now), acquirable);
         }
 
+        self.note_damage_changes(&mut state);
         Availability::Records(found(&mut state, acquirable))
     }
 

@@ -545,7 +545,7 @@ impl Worker<'_> {
 }
 
 /// Panics unless clients recover from the error of a fetch by themselves. Java throws all others at the application.
-fn check_fetch_error(code: i16) {
+pub(crate) fn check_fetch_error(code: i16) {
     use ErrorCode::*;
 
     let is_transient = matches!(

@@ -4,14 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_model::Uuid;
-use dohle_protocol::messages::delete_share_group_state_request::DeleteStateData;
 use dohle_protocol::messages::initialize_share_group_state_request::{self, InitializeStateData};
-use dohle_protocol::messages::write_share_group_state_request::{self, StateBatch, WriteStateData};
 use dohle_protocol::messages::{
-    DeleteGroupsRequest, DeleteGroupsResponse, DeleteShareGroupStateRequest,
-    DeleteShareGroupStateResponse, DescribeGroupLagRequest, DescribeGroupLagResponse,
+    DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupLagRequest, DescribeGroupLagResponse,
     InitializeShareGroupStateRequest, InitializeShareGroupStateResponse, ShareFetchResponse,
-    WriteShareGroupStateRequest, WriteShareGroupStateResponse,
 };
 use dohle_protocol::{ApiKey, ErrorCode};
 use tokio::time::sleep;
@@ -134,24 +130,6 @@ async fn topic_id(client: &mut Client) -> Uuid {
         .find(|topic| topic.name.as_deref() == Some(TOPIC))
         .unwrap()
         .topic_id
-}
-
-/// The queue's leader epoch, as soon as `leader` leads it.
-async fn await_leader_epoch(client: &mut Client, leader: i32) -> i32 {
-    loop {
-        let topics = client.metadata().await.unwrap().topics;
-        let partition = &topics
-            .iter()
-            .find(|topic| topic.name.as_deref() == Some(TOPIC))
-            .unwrap()
-            .partitions[0];
-
-        if partition.leader_id == leader {
-            return partition.leader_epoch;
-        }
-
-        sleep(RETRY).await;
-    }
 }
 
 struct Worker {
@@ -462,7 +440,7 @@ fn shortened_log_is_noticed_although_the_coordinator_fails_during_the_check() {
 
         if !log.contains("cannot read the state of a share partition") {
             assert!(
-                requests > 3,
+                requests > 2,
                 "the check has too few steps to fail in between"
             );
             break;
@@ -470,41 +448,66 @@ fn shortened_log_is_noticed_although_the_coordinator_fails_during_the_check() {
     }
 }
 
-/// Leaves the state that Kafka's coordinator has after a reset, once the same leader has finished the records up to
-/// `last_offset`. With `is_reloaded`, the coordinator also no longer knows the epoch of that leader.
-fn finish_as_with_kafka(cluster: &mut Cluster, last_offset: i64, is_reloaded: bool) {
+#[test]
+fn loss_of_records_is_handled_without_a_controller() {
+    let mut cluster = cluster();
+    lose_two_records(&mut cluster);
+    produce(&mut cluster, 3, &["x", "y", "z"]);
+
+    cluster.kill(1);
+    assert_eq!(work(&mut cluster, 3), ["x", "y", "z"]);
+}
+
+#[test]
+fn offset_is_reset_without_a_controller() {
+    let mut cluster = cluster();
+    with_client(&mut cluster, 1, |mut client| async move {
+        place(&mut client, OFFSETS, &[4]).await
+    });
+    produce(&mut cluster, 2, &["passed", "next"]);
+
+    cluster.kill(1);
+    with_client(&mut cluster, 4, |client| reset(client, 1));
+    assert_eq!(work(&mut cluster, 2), ["next"]);
+}
+
+#[test]
+fn reset_holds_although_both_coordinators_hear_late_of_a_new_leader() {
+    let mut cluster = cluster();
+    with_client(&mut cluster, 1, |mut client| async move {
+        place(&mut client, OFFSETS, &[4]).await
+    });
+    produce(&mut cluster, 2, &["early"]);
+
+    cluster.cut_controllers(4);
+    with_client(&mut cluster, 1, |mut client| async move {
+        place(&mut client, TOPIC, &[3, 2]).await
+    });
+    produce(&mut cluster, 3, &["passed", "passed"]);
+
+    let network = Arc::clone(&cluster.network);
+    cluster.spawn(async move { reset(connect(&network, 4).await.unwrap(), 3).await });
+    cluster.run_for(Duration::from_millis(1500));
+    cluster.restore_controllers(4);
+    cluster.run_for(Duration::from_secs(30));
+
+    produce(&mut cluster, 3, &["next"]);
+    assert_eq!(work(&mut cluster, 3), ["next"]);
+}
+
+/// Gives another group a state at offset 3, of which its coordinator knows nothing, as if it had lost its records.
+fn store_forgotten_state(cluster: &mut Cluster, group_id: &'static str) {
     with_client(cluster, 4, move |mut coordinator| async move {
-        let topic_id = topic_id(&mut coordinator).await;
-        let group_id = GROUP.to_owned();
-        let state_epoch = 1000;
-
-        if is_reloaded {
-            let topics = vec![DeleteStateData {
-                topic_id,
-                partitions: vec![Default::default()],
-            }];
-            let request = DeleteShareGroupStateRequest {
-                group_id: group_id.clone(),
-                topics,
-            };
-            let response: DeleteShareGroupStateResponse = coordinator
-                .call(ApiKey::DeleteShareGroupState, 0, &request)
-                .await
-                .unwrap();
-            assert_eq!(response.results[0].partitions[0].error_code, 0);
-        }
-
         let partitions = vec![initialize_share_group_state_request::PartitionData {
-            partition: 0,
-            state_epoch,
-            start_offset: 0,
+            start_offset: 3,
+            ..Default::default()
         }];
         let topics = vec![InitializeStateData {
-            topic_id,
+            topic_id: topic_id(&mut coordinator).await,
             partitions,
         }];
         let request = InitializeShareGroupStateRequest {
-            group_id: group_id.clone(),
+            group_id: group_id.to_owned(),
             topics,
         };
 
@@ -513,64 +516,35 @@ fn finish_as_with_kafka(cluster: &mut Cluster, last_offset: i64, is_reloaded: bo
             .await
             .unwrap();
         assert_eq!(response.results[0].partitions[0].error_code, 0);
-
-        let partitions = vec![write_share_group_state_request::PartitionData {
-            state_epoch,
-            // Kafka stores no epoch of the offsets. That of the present leader tells that leader just as little.
-            leader_epoch: await_leader_epoch(&mut coordinator, 3).await,
-            state_batches: vec![StateBatch {
-                first_offset: 0,
-                last_offset,
-                delivery_state: 2,
-                delivery_count: 1,
-            }],
-            ..Default::default()
-        }];
-
-        let request = WriteShareGroupStateRequest {
-            group_id,
-            topics: vec![WriteStateData {
-                topic_id,
-                partitions,
-            }],
-        };
-
-        let response: WriteShareGroupStateResponse = coordinator
-            .call(ApiKey::WriteShareGroupState, 1, &request)
-            .await
-            .unwrap();
-        assert_eq!(response.results[0].partitions[0].error_code, 0);
     });
 }
 
 #[test]
-fn epoch_0_that_kafkas_coordinator_keeps_after_a_reset_is_not_taken_for_a_loss_of_records() {
+fn forgotten_group_gets_its_topic_without_a_leader_and_still_skips_no_job() {
+    const FORGOTTEN: &str = "forgotten";
+
     let mut cluster = cluster();
-    produce(&mut cluster, 2, &["a"]);
+    place_group(&mut cluster);
+    produce(&mut cluster, 2, &["kept"]);
+    cluster.stop(3);
+    produce(&mut cluster, 2, &["lost", "lost"]);
+    store_forgotten_state(&mut cluster, FORGOTTEN);
     cluster.stop(2);
-    produce(&mut cluster, 3, &["b"]);
-    assert_eq!(work(&mut cluster, 3), ["a", "b"]);
 
-    finish_as_with_kafka(&mut cluster, 1, false);
-    produce(&mut cluster, 3, &["c"]);
-    assert_eq!(work(&mut cluster, 3), ["c"]);
-
-    finish_as_with_kafka(&mut cluster, 2, true);
-    produce(&mut cluster, 3, &["d"]);
-    assert_eq!(work(&mut cluster, 3), ["d"]);
-}
-
-#[test]
-fn epoch_0_that_kafkas_coordinator_keeps_after_a_reset_hides_no_loss_of_records() {
-    let mut cluster = cluster();
-    with_client(&mut cluster, 1, |mut client| async move {
-        place(&mut client, TOPIC, &[3, 2]).await;
-        place(&mut client, TOPIC, &[2, 3]).await;
+    with_client(&mut cluster, 1, |mut coordinator| async move {
+        let joined = coordinator.share_heartbeat(FORGOTTEN, ("member", 0), TOPIC);
+        let assignment = joined.await.unwrap().unwrap().assignment.unwrap();
+        assert_eq!(assignment.topic_partitions[0].partitions, [0]);
     });
-    lose_two_records(&mut cluster);
-    finish_as_with_kafka(&mut cluster, 2, false);
+
+    cluster.start(&[3]);
     produce(&mut cluster, 3, &["x", "y", "z"]);
-    assert_eq!(work(&mut cluster, 3), ["x", "y", "z"]);
+
+    let delivered = with_client(&mut cluster, 3, |mut leader| async move {
+        let session = ShareSession::new(FORGOTTEN, "member", topic_id(&mut leader).await, 0);
+        Worker { leader, session }.work(ACCEPT).await
+    });
+    assert_eq!(delivered, ["x", "y", "z"]);
 }
 
 #[test]

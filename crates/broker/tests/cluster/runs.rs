@@ -650,13 +650,13 @@ pub(crate) fn run(scenario: &Scenario) -> Report {
 
     world.borrow().end_clients();
     world.borrow_mut().set_step(COARSE_STEP);
-    stage.play(stage.check());
 
     for act in &scenario.acts {
+        stage.play(stage.check(false));
         stage.play(stage.act(act));
-        stage.play(stage.check());
     }
 
+    stage.play(stage.check(true));
     stage.play(progress::check(&stage));
     stage
         .main()

@@ -57,12 +57,14 @@ pub(crate) enum Clients {
     Purger,
     /// Moves from one cluster to the next with a mirror (`application.rs`).
     Application,
+    /// A share group that works on the topics of the archive and of the application (`workers.rs`).
+    Workers,
     /// Goes on after power cuts that take records (`billing.rs`).
     Billing,
 }
 
 impl Clients {
-    const ALL: [(Self, &'static str); 13] = [
+    const ALL: [(Self, &'static str); 14] = [
         (Self::Orders, "orders"),
         (Self::Copies, "copies"),
         (Self::Ledger, "ledger"),
@@ -75,6 +77,7 @@ impl Clients {
         (Self::Archive, "archive"),
         (Self::Purger, "purger"),
         (Self::Application, "application"),
+        (Self::Workers, "workers"),
         (Self::Billing, "billing"),
     ];
 }

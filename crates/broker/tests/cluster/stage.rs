@@ -21,6 +21,7 @@ use crate::objects::Objects;
 use crate::progress::watch_expiry;
 use crate::scenario::{Clients, Scenario};
 use crate::site::{Layout, Site, THREE, play};
+use crate::workers::Workers;
 use crate::workload::TOPIC;
 use crate::world::Cluster;
 
@@ -50,6 +51,8 @@ pub(crate) struct Stage<'a> {
     pub(crate) has_stale_limits: Cell<bool>,
     /// Until files have been damaged, no node may report or repair anything.
     pub(crate) has_had_damage: Cell<bool>,
+    /// The share group that stays with the clients, if the scenario has it.
+    pub(crate) workers: Option<Workers>,
     /// The confirmed offset of the application in each cluster.
     positions: [Cell<i64>; 3],
 }
@@ -85,6 +88,8 @@ impl<'a> Stage<'a> {
             .iter()
             .for_each(|site| site.set_history(Arc::clone(history)));
 
+        let has_workers = scenario.clients.contains(&Clients::Workers);
+
         Self {
             scenario,
             sites,
@@ -94,6 +99,7 @@ impl<'a> Stage<'a> {
             is_tiered: Cell::new(scenario.is_tiered(ARCHIVE)),
             has_stale_limits: Cell::default(),
             has_had_damage: Cell::default(),
+            workers: has_workers.then(|| Workers::new("workers")),
             positions: Default::default(),
         }
     }
@@ -207,6 +213,10 @@ impl<'a> Stage<'a> {
             main.create_topic(JOBS, 1, &scenario.topic(JOBS)).await;
         }
 
+        if let Some(workers) = &self.workers {
+            workers.join(main).boxed_local().await;
+        }
+
         if let Some(mirror) = self.standby() {
             mirror.format();
             mirror.set_distance(main);
@@ -251,6 +261,10 @@ impl<'a> Stage<'a> {
             clients.push(billing::work(site, &is_over).boxed_local());
         }
 
+        if let Some(workers) = &self.workers {
+            clients.push(workers.work(site, &is_over).boxed_local());
+        }
+
         join!(
             event.map(|()| is_over.set(true)).boxed_local(),
             join_all(clients)
@@ -290,7 +304,8 @@ impl<'a> Stage<'a> {
     }
 
     /// Checks all partitions of the clients' cluster and of its mirror, now that the faults and the clients have ended.
-    pub(crate) async fn check(&self) {
+    /// `is_last` if no act follows.
+    pub(crate) async fn check(&self, is_last: bool) {
         let home = self.home();
         home.wait_until_running().await;
 
@@ -336,6 +351,13 @@ impl<'a> Stage<'a> {
             billing::wait_until_all_transactions_end(home)
                 .boxed_local()
                 .await;
+        }
+
+        // Otherwise the next act begins with a backlog.
+        if let Some(workers) = &self.workers
+            && (is_last || home.one_in(2))
+        {
+            workers.check(home).boxed_local().await;
         }
 
         if let Some(standby) = self.standby() {

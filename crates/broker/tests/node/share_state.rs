@@ -45,6 +45,7 @@ async fn initialize(client: &mut Client, topic_id: Uuid, start_offset: i64) {
         partition: 0,
         state_epoch: 1,
         start_offset,
+        ..Default::default()
     }];
     let topics = vec![InitializeStateData {
         topic_id,

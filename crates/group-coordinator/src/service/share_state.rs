@@ -17,12 +17,10 @@ use crate::error::GroupError;
 use crate::inputs::GroupRequest;
 use crate::modern::partitions::Partition;
 use crate::share::deletion::Deletion;
-use crate::share::initialization::{
-    Initialization, InitializationOutcome, UNINITIALIZED_START_OFFSET,
-};
+use crate::share::initialization::{Initialization, InitializationOutcome, StartOffset};
 use crate::share::lost_state::StateCheck;
 use crate::share::manager::{ShareRequest, ShareResponder};
-use crate::share::persister::SharePersister;
+use crate::share::persister::{InitialPosition, SharePersister};
 use crate::share::state_lock::{Attempt, StateLock};
 
 /// The outcome of a change for each of its partitions or topics.
@@ -223,25 +221,16 @@ impl GroupCoordinator {
             persister.outlast_leases().await;
         }
 
-        let time_max = self.0.config.share_initialize_retry_interval;
-        let initialize = |partition: Partition, offset: i64| async move {
-            let call = async {
-                let stored = match progress {
-                    Progress::Kept => {
-                        persister
-                            .corrected_start_offset(&lock.group_id, partition)
-                            .await?
-                    }
-                    Progress::Replaced => UNINITIALIZED_START_OFFSET,
-                };
-                let offset = if stored == UNINITIALIZED_START_OFFSET {
-                    offset
-                } else {
-                    stored
-                };
+        let positions = match progress {
+            Progress::Kept => kept_positions(offsets),
+            Progress::Replaced => reset_positions(offsets, persister).await,
+        };
 
+        let time_max = self.0.config.share_initialize_retry_interval;
+        let initialize = |(partition, position): (Partition, Result<_, GroupError>)| async move {
+            let call = async {
                 persister
-                    .initialize_state(&lock.group_id, partition, *state_epoch, offset)
+                    .initialize_state(&lock.group_id, partition, *state_epoch, position?)
                     .await
             };
 
@@ -251,10 +240,7 @@ impl GroupCoordinator {
             (partition, outcome)
         };
 
-        let calls: Vec<_> = offsets
-            .iter()
-            .map(|start| initialize(start.partition, start.offset))
-            .collect();
+        let calls: Vec<_> = positions.into_iter().map(initialize).collect();
         join_all(calls).await.into_iter().collect()
     }
 
@@ -318,6 +304,37 @@ impl GroupCoordinator {
 
         outcomes
     }
+}
+
+/// The position for each partition of an initialization, or why it has none.
+type Positions = Vec<(Partition, Result<InitialPosition, GroupError>)>;
+
+fn kept_positions(offsets: &[StartOffset]) -> Positions {
+    let position =
+        |start: &StartOffset| (start.partition, Ok(InitialPosition::KeptOr(start.offset)));
+    offsets.iter().map(position).collect()
+}
+
+/// Gives each offset the epoch that the partition's leader names. One from this broker's metadata may have ended before
+/// the offset was chosen. The next leader would then take the records in between for lost, and undo the reset.
+async fn reset_positions(offsets: &[StartOffset], persister: &impl SharePersister) -> Positions {
+    // No epoch ends before the offset 0.
+    let asked: Vec<_> = offsets
+        .iter()
+        .filter(|start| start.offset > 0)
+        .map(|start| start.partition)
+        .collect();
+    let mut epochs = persister.leader_epochs(&asked).await;
+
+    let position = |start: &StartOffset| {
+        let leader_epoch = epochs.remove(&start.partition).transpose();
+        let position = leader_epoch.map(|leader_epoch| InitialPosition::Reset {
+            offset: start.offset,
+            leader_epoch,
+        });
+        (start.partition, position)
+    };
+    offsets.iter().map(position).collect()
 }
 
 /// Gives up a call of the persister when the shard that has asked for it ends.

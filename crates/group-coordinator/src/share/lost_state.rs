@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::group::ShareGroup;
 use super::initialization::UNINITIALIZED_START_OFFSET;
 use super::manager::ShareGroupManager;
-use super::persister::SharePersister;
+use super::persister::{InitialPosition, SharePersister};
 use super::state_lock::{Attempt, StateLock};
 use crate::cluster_view::ClusterView;
 use crate::error::GroupError;
@@ -49,7 +49,7 @@ impl StateCheck {
                 group_id,
                 partition,
                 self.state_epoch,
-                UNINITIALIZED_START_OFFSET,
+                InitialPosition::KeptOr(UNINITIALIZED_START_OFFSET),
             )
             .await
     }

@@ -1,24 +1,39 @@
 //! The way to the share coordinators, which store the progress of share groups.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dohle_model::{PartitionIndex, TopicId};
+use dohle_model::{LeaderEpoch, PartitionIndex, TopicId};
 
 use crate::error::GroupError;
+
+/// Where an initialization lets a share partition start. With an offset of -1, the partition's leader chooses one by
+/// `share.auto.offset.reset`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InitialPosition {
+    /// The share partition keeps its start offset with the leader epoch of that. Only one without any gets this offset.
+    KeptOr(i64),
+    /// The offset replaces the stored position.
+    Reset {
+        /// The first offset to deliver.
+        offset: i64,
+        /// The epoch in which the partition is led, if its leader has named that.
+        leader_epoch: Option<LeaderEpoch>,
+    },
+}
 
 /// Creates and deletes the state of share partitions. Implemented by the broker; clones must be cheap.
 ///
 /// A call retries transient errors for a limited time. After an error, or if its future is dropped, the change may
 /// still take effect.
 pub trait SharePersister: Clone + Send + Sync + 'static {
-    /// Replaces the state of a share partition, unless it has a greater `state_epoch`. With a `start_offset` of -1, the
-    /// partition's leader chooses one by `share.auto.offset.reset`.
+    /// Replaces the state of a share partition, unless it has a greater `state_epoch`.
     fn initialize_state(
         &self,
         group_id: &Arc<str>,
         partition: (TopicId, PartitionIndex),
         state_epoch: i32,
-        start_offset: i64,
+        position: InitialPosition,
     ) -> impl Future<Output = Result<(), GroupError>> + Send;
 
     /// Waits until no leader relies on a state that was replaced or deleted before this call. The other calls do that
@@ -40,13 +55,12 @@ pub trait SharePersister: Clone + Send + Sync + 'static {
         partition: (TopicId, PartitionIndex),
     ) -> impl Future<Output = Result<(i64, i32), GroupError>> + Send;
 
-    /// Reads the start offset, or -1, and lowers it to the first new record if the log has lost records before it. An
-    /// initialization hides that loss from the leader. This may need the leader of the partition.
-    fn corrected_start_offset(
+    /// Asks the leaders of partitions for their epochs. A partition is missing if no leader names one, and has an error
+    /// if this broker's metadata keeps naming the wrong leader.
+    fn leader_epochs(
         &self,
-        group_id: &Arc<str>,
-        partition: (TopicId, PartitionIndex),
-    ) -> impl Future<Output = Result<i64, GroupError>> + Send;
+        partitions: &[(TopicId, PartitionIndex)],
+    ) -> impl Future<Output = BTreeMap<(TopicId, PartitionIndex), Result<LeaderEpoch, GroupError>>> + Send;
 
     /// Deletes the state of a share partition. Succeeds if there is none.
     fn delete_state(

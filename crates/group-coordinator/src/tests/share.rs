@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use dohle_coordinator_runtime::CoordinatorBudget;
 use dohle_coordinator_runtime::memory_logs::MemoryLogs;
-use dohle_model::{PartitionIndex, TopicId, Uuid};
+use dohle_model::{LeaderEpoch, PartitionIndex, TopicId, Uuid};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
@@ -36,8 +36,8 @@ use tokio::time::{Instant, sleep};
 use super::machine::{GROUP, Machine};
 use crate::modern::partitions::{Partition, Partitions, of_topic};
 use crate::{
-    ClusterView, GroupCoordinator, GroupCoordinatorConfig, GroupError, GroupSettings, KnownTopic,
-    MetadataChange, RequestInfo, SharePersister, TopicFilter,
+    ClusterView, GroupCoordinator, GroupCoordinatorConfig, GroupError, GroupSettings,
+    InitialPosition, KnownTopic, MetadataChange, RequestInfo, SharePersister, TopicFilter,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -98,12 +98,16 @@ impl SharePersister for MemoryPersister {
 
     async fn initialize_state(
         &self,
-        _: &Arc<str>,
+        group_id: &Arc<str>,
         partition: Partition,
         state_epoch: i32,
-        start_offset: i64,
+        position: InitialPosition,
     ) -> Result<(), GroupError> {
-        self.reach(partition).await?;
+        let (stored, _) = self.progress(group_id, partition).await?;
+        let start_offset = match position {
+            InitialPosition::KeptOr(_) if stored >= 0 => stored,
+            InitialPosition::KeptOr(offset) | InitialPosition::Reset { offset, .. } => offset,
+        };
 
         let mut states = self.states.lock().unwrap();
         if states
@@ -140,12 +144,11 @@ impl SharePersister for MemoryPersister {
             }))
     }
 
-    async fn corrected_start_offset(
+    async fn leader_epochs(
         &self,
-        group_id: &Arc<str>,
-        partition: Partition,
-    ) -> Result<i64, GroupError> {
-        Ok(self.progress(group_id, partition).await?.0)
+        _: &[Partition],
+    ) -> BTreeMap<Partition, Result<LeaderEpoch, GroupError>> {
+        BTreeMap::new()
     }
 
     async fn delete_state(&self, _: &Arc<str>, partition: Partition) -> Result<(), GroupError> {

@@ -315,8 +315,10 @@ fn read_intact(
     bytes_max: usize,
 ) -> io::Result<IntactRecords> {
     // The batch before the first one confirms its offset.
-    let position = segment.position_before(offsets.start)?;
-    let mut scan = scan_past_cache(segment, position)?.with_epochs(epochs);
+    let file = Arc::new(CheckedFile::open(segment)?);
+    let mut scan = segment
+        .scan_of_before(file, offsets.start)?
+        .with_epochs(epochs);
     let mut records = Vec::new();
     let mut wanted = offsets.start;
     let mut lacking = IntactRecords::Gap {

@@ -10,7 +10,7 @@ use super::{LocatedRange, LogReader, LogSlice, Place, ReadOptions, aborted_in};
 use crate::error::ReadError;
 use crate::segment::batch_walk::{BatchWalk, LOOKUP_BYTES};
 use crate::segment::transaction_index::AbortedTransaction;
-use crate::segment::{BatchPosition, Segment};
+use crate::segment::{BatchPosition, Segment, invalid_batch};
 use crate::waiting::Waiting;
 
 /// From this size on, a read for each header costs less than copying the records between the headers.
@@ -121,6 +121,7 @@ impl LogReader {
                 return Ok((slice, Vec::new()));
             }
 
+            let log_end = self.log_end_offset();
             let batches = match place {
                 Place::Segment(at) => list(&segments[at..], &slice, query, waiting)
                     .map_err(ReadError::of(&segments[at]))?,
@@ -129,6 +130,8 @@ impl LogReader {
                     .marked(|range| self.remote_aborted(&segments, range, waiting))?,
             };
 
+            let batches =
+                in_place(batches, log_end).map_err(|error| self.slice_error(offset, error))?;
             let size_bytes = batches.iter().map(|batch| batch.size_bytes).sum();
             Ok((
                 LogSlice {
@@ -139,6 +142,25 @@ impl LogReader {
             ))
         })
     }
+}
+
+/// Keeps the batches before the first one whose offsets are impossible, and fails if there are none. A damaged header
+/// could otherwise make a reader hand out billions of offsets.
+fn in_place(mut batches: Vec<ListedBatch>, log_end: Offset) -> io::Result<Vec<ListedBatch>> {
+    let mut next_offset = Offset(0);
+    let misplaced = batches.iter().position(|batch| {
+        let is_misplaced = batch.base_offset < next_offset || batch.last_offset >= log_end;
+        next_offset = batch.last_offset.plus(1);
+        is_misplaced
+    });
+
+    match misplaced {
+        Some(0) => return Err(invalid_batch("a batch ends beyond the end of its log")),
+        Some(count) => batches.truncate(count),
+        None => {}
+    }
+
+    Ok(batches)
 }
 
 /// Lists the batches of `slice`, which is in the first of `segments`.

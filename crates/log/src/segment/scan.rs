@@ -69,11 +69,40 @@ impl Segment {
         SegmentScan::new(file, position..size_bytes, offsets)
     }
 
+    /// Begins to read a few batches around `offset`, with one that ends before it or with the first one. Blocks.
+    pub(crate) fn scan_before(&self, offset: Offset) -> io::Result<SegmentScan> {
+        self.scan_of_before(self.file()?, offset)
+    }
+
+    /// Like [`Self::scan_before`], with the bytes of `file`.
+    pub(crate) fn scan_of_before(
+        &self,
+        file: Arc<dyn DiskFile>,
+        offset: Offset,
+    ) -> io::Result<SegmentScan> {
+        let mut scan = self.scan_of(file, self.position_before(offset)?);
+        scan.walk.read_next(LOOKUP_BYTES);
+
+        // The index has no checksum. And of two batches that overlap, only their predecessor shows which is damaged.
+        let is_confirmed = match scan.walk.header()? {
+            Some(first) if first.last_offset() < offset.0 => match scan.successor(&first)? {
+                Successor::Batch(next) => first.last_offset() < next.base_offset,
+                Successor::EndOfSegment | Successor::Unknown => true,
+            },
+            Some(_) | None => false,
+        };
+        if !is_confirmed {
+            scan.walk.seek(0);
+        }
+
+        Ok(scan)
+    }
+
     /// Fails unless the batch that has `offset`, or else the first one after it, is intact and in its place. A lookup
     /// takes the offsets in the headers as they are. Blocks.
     pub(crate) fn verify_batch_at(&self, offset: Offset) -> io::Result<()> {
         // The batch before it confirms its offset.
-        let mut scan = self.scan_from(self.position_before(offset)?)?;
+        let mut scan = self.scan_before(offset)?;
         while let Some(header) = scan.required_batch()?
             && header.last_offset() < offset.0
         {
@@ -192,6 +221,20 @@ impl SegmentScan {
     pub(crate) fn advance(&mut self, header: &BatchHeader) {
         self.judge.pass(header);
         self.walk.advance(header);
+    }
+
+    /// Moves past the batches that end before `offset`, and reads only their headers. Stops at one that borders on a
+    /// gap with that offset, or whose successor does not confirm its place.
+    pub(crate) fn pass_batches_before(&mut self, offset: Offset) -> io::Result<()> {
+        while let Some(header) = self.walk.header()?
+            && header.last_offset() < offset.0
+            && let Successor::Batch(next) = self.successor(&header)?
+            && (header.last_offset() + 1..=offset.0).contains(&next.base_offset)
+        {
+            self.advance(&header);
+        }
+
+        Ok(())
     }
 
     /// Moves past the damage at the current position, if an intact batch follows it.

@@ -219,3 +219,24 @@ fn compaction_does_not_replace_a_segment_with_a_flipped_bit() {
         assert_eq!(case.bytes(), before);
     }
 }
+
+#[test]
+fn offsets_of_the_flipped_batch_do_not_pass_for_intact_or_for_a_gap() {
+    for case in cases_outside_the_epoch() {
+        let log = reopen_cleanly(&case.disk, END);
+        let verify = |offsets: Range<Offset>| log.reader().verify_offsets(&[offsets]);
+
+        for offset in case.offsets.start.0..case.offsets.end.0 {
+            let verified = verify(Offset(offset)..Offset(offset + 1));
+            assert!(
+                verified.is_err(),
+                "offset {offset} passes with {}",
+                case.name()
+            );
+        }
+
+        let others = [Offset(0)..case.offsets.start, case.offsets.end..END];
+        let verified = log.reader().verify_offsets(&others);
+        assert!(verified.is_ok(), "{verified:?} with {}", case.name());
+    }
+}

@@ -138,6 +138,7 @@ impl Broker {
                 InitialState {
                     state_epoch: 1,
                     start_offset: 0,
+                    offsets_epoch: None,
                 },
             )
             .await

@@ -87,6 +87,7 @@ async fn delivery_complete_count_is_unknown_without_a_start_offset() {
                 InitialState {
                     state_epoch: 1,
                     start_offset,
+                    offsets_epoch: None,
                 },
             )
             .await
@@ -109,6 +110,7 @@ async fn invalid_numbers_and_unknown_partitions_are_refused() {
     let initial = InitialState {
         state_epoch: 1,
         start_offset: 0,
+        offsets_epoch: None,
     };
 
     let leader_epoch = LeaderEpoch(-1);
@@ -233,6 +235,7 @@ async fn initializing_again_drops_the_batches_and_fences_the_earlier_state() {
             InitialState {
                 state_epoch: 2,
                 start_offset: 4,
+                offsets_epoch: None,
             },
         )
         .await
@@ -246,6 +249,7 @@ async fn initializing_again_drops_the_batches_and_fences_the_earlier_state() {
     let earlier = InitialState {
         state_epoch: 1,
         start_offset: 0,
+        offsets_epoch: None,
     };
     assert_eq!(
         coordinator.initialize(key(0), earlier).await,
@@ -342,6 +346,7 @@ async fn different_share_partitions_share_an_append_without_lingering() {
     let initial = InitialState {
         state_epoch: 1,
         start_offset: 0,
+        offsets_epoch: None,
     };
     try_join_all(
         (0..PARTITION_COUNT).map(|index| broker.coordinator.initialize(key(index), initial)),
@@ -431,6 +436,7 @@ async fn deleting_forgets_the_epochs() {
             InitialState {
                 state_epoch: 0,
                 start_offset: 0,
+                offsets_epoch: None,
             },
         )
         .await
@@ -532,6 +538,7 @@ async fn only_new_share_partitions_wait_for_memory() {
             InitialState {
                 state_epoch: 1,
                 start_offset: 0,
+                offsets_epoch: None,
             },
         )
     };
@@ -616,5 +623,31 @@ async fn truncation_cuts_the_state_once_and_fences_the_former_leader() {
             .unwrap()
             .start_offset,
         8
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn position_keeps_its_epoch_and_never_replaces_one_from_a_later_epoch() {
+    let broker = Broker::start(500).await;
+    let coordinator = &broker.coordinator;
+    let initialize = |epoch| {
+        let state = InitialState {
+            state_epoch: 1,
+            start_offset: 7,
+            offsets_epoch: Some(LeaderEpoch(epoch)),
+        };
+        coordinator.initialize(key(0), state)
+    };
+
+    // A later leader has read the state, and has yet to reconcile it.
+    initialize(3).await.unwrap();
+    coordinator.read(key(0), LeaderEpoch(5)).await.unwrap();
+    initialize(3).await.unwrap();
+
+    let summary = coordinator.read_summary(key(0)).await.unwrap();
+    assert_eq!(summary.offsets_epoch, Some(LeaderEpoch(3)));
+    assert_eq!(
+        initialize(2).await,
+        Err(ShareStateError::FENCED_LEADER_EPOCH)
     );
 }

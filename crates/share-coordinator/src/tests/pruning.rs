@@ -120,6 +120,7 @@ async fn leader_that_has_read_a_new_state_fences_earlier_ones_after_pruning() {
                 InitialState {
                     state_epoch,
                     start_offset: 0,
+                    offsets_epoch: None,
                 },
             )
             .await

@@ -205,6 +205,7 @@ async fn run(updates_per_snapshot: usize, steps: Vec<Step>) {
     let first = all(Operation::Initialize(InitialState {
         state_epoch: 1,
         start_offset: 0,
+        offsets_epoch: None,
     }));
 
     // At the end, the running coordinator and one that loads the log both show their states.
@@ -260,6 +261,7 @@ fn operation() -> impl Strategy<Value = Operation> {
     let initial = (0..3, -1_i64..10).prop_map(|(state_epoch, start_offset)| InitialState {
         state_epoch,
         start_offset,
+        offsets_epoch: None,
     });
 
     prop_oneof![

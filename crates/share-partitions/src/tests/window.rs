@@ -201,7 +201,8 @@ fn released_records_come_before_new_ones() {
         StateWrite {
             start_offset: Offset(0),
             delivery_complete_count: 3,
-            batches
+            batches,
+            unchecked: vec![Offset(2)..Offset(4)],
         }
     );
     assert_eq!(
@@ -480,7 +481,8 @@ fn start_offset_of_a_new_group_is_written_with_its_first_delivery() {
         StateWrite {
             start_offset: Offset(5),
             delivery_complete_count: 0,
-            batches: vec![]
+            batches: vec![],
+            unchecked: vec![],
         }
     );
     assert_eq!(queue.window.stored_start_offset(), Some(Offset(5)));
@@ -717,24 +719,60 @@ fn window_tells_its_own_stored_state_from_one_that_was_set_again() {
 }
 
 #[test]
-fn truncated_window_delivers_the_new_records_and_stores_what_it_keeps() {
-    let batches = [stored(3, 19, DeliveryState::Acknowledged, 1)];
-    let mut queue = Queue::new(&[(0, 4), (5, 9)]);
-    queue.window = Window::restore(Offset(2), &batches, &SETTINGS);
-    queue.window.truncate(Offset(5));
+fn write_has_all_offsets_checked_that_end_without_being_accepted() {
+    let marker = LogBatch {
+        has_data: false,
+        ..batch(8, 8)
+    };
+    let aborted = LogBatch {
+        is_aborted: true,
+        ..batch(9, 10)
+    };
+    let mut queue = Queue::new(&[(2, 7)]);
+    queue.log.extend([marker, aborted]);
+    queue.window = Window::new(Offset(0));
+    queue.settings.delivery_count_limit = 2;
 
-    let kept = [
-        stored(2, 2, DeliveryState::Available, 0),
-        stored(3, 4, DeliveryState::Acknowledged, 1),
-    ];
+    let unchecked = |write: StateWrite| -> Vec<i64> {
+        write
+            .unchecked
+            .iter()
+            .flat_map(|range| range.start.0..range.end.0)
+            .collect()
+    };
+
+    queue.fetch("a");
     assert_eq!(
-        (queue.write().batches, queue.fetch("a")),
-        (kept.to_vec(), vec![(2, 2, 1), (5, 9, 1)])
+        queue.window.first_start_write().unwrap().start_offset,
+        Offset(0)
     );
+    assert_eq!(unchecked(queue.write()), [0, 1, 8, 9, 10]);
+    assert_eq!(queue.window.first_start_write(), None);
 
-    queue.window = Window::restore(Offset(3), &batches, &SETTINGS);
-    queue.window.truncate(Offset(0));
-    assert_eq!(queue.fetch("a"), [(0, 9, 1)]);
+    let first = [(2, 2, Accept), (3, 3, Reject), (4, 4, Gap), (5, 7, Release)];
+    assert_eq!(unchecked(queue.commit("a", &first)), [3, 4]);
+
+    // The last delivery ends with a release, or with the lock.
+    queue.fetch("a");
+    assert_eq!(
+        unchecked(queue.commit("a", &[(5, 5, Release), (6, 6, Accept)])),
+        [5]
+    );
+    queue.pass(60);
+    assert_eq!(unchecked(queue.write()), [7]);
+}
+
+#[test]
+fn inherited_pauses_cause_a_write() {
+    let mut settings = SETTINGS;
+    let batches = [stored(0, 4, DeliveryState::Available, 1)];
+
+    for (first, is_due) in [(Duration::ZERO, false), (Duration::from_secs(1), true)] {
+        settings.backoff.first = first;
+        let mut window = Window::restore(Offset(0), &batches, &settings);
+        window.restart_pauses(Duration::ZERO, &settings);
+        assert_eq!(window.is_write_due(), is_due);
+    }
 }
 
 #[test]

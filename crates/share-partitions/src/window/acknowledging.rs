@@ -50,6 +50,7 @@ impl Window {
                     }
                 };
 
+                self.unchecked.note_outcome(&span.offsets, outcome);
                 begin_transition(span, outcome);
                 needs_write = true;
             }
@@ -120,6 +121,7 @@ impl Window {
                 && *lock.member == *member
             {
                 let outcome = settings.unlocked(lock, span.delivery_count);
+                self.unchecked.note_outcome(&span.offsets, outcome);
                 begin_transition(span, outcome);
             }
         }

@@ -188,7 +188,7 @@ impl Window {
     /// each other in the log from `fetch_offset` on. The window may have changed since the fetch was planned.
     ///
     /// Offsets that compaction has removed before the first batch are archived, and so are aborted records. A further
-    /// fetch may therefore find records after one that has returned none.
+    /// fetch may therefore find records after one that has returned none. The next write has these offsets checked.
     pub fn acquire(
         &mut self,
         member: &Arc<str>,
@@ -207,10 +207,10 @@ impl Window {
             self.extend_to(first.base_offset.0);
 
             let removed = self.spans.isolate(fetch_offset.0..first.base_offset.0);
-            removed
-                .iter_mut()
-                .filter(|span| span.is_available())
-                .for_each(Span::skip);
+            for span in removed.iter_mut().filter(|span| span.is_available()) {
+                span.skip();
+                self.unchecked.add(span.offsets.clone());
+            }
         }
 
         let offsets = first.base_offset.0.max(self.start)..bound.min(last.last_offset.0 + 1);
@@ -308,6 +308,7 @@ impl Window {
                     span.state = RecordState::Marker;
                     span.persistence = Persistence::Deferred;
                     count += span.count();
+                    self.unchecked.add(span.offsets.clone());
                 }
             }
         }
@@ -339,6 +340,7 @@ impl Window {
                 }
 
                 rest.start = aborted.end;
+                self.unchecked.add(aborted.clone());
                 self.spans.isolate(aborted).iter_mut().for_each(Span::skip);
             }
 

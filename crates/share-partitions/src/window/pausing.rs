@@ -116,6 +116,9 @@ impl Window {
                 .backoff
                 .apply(Outcome::Available, span.delivery_count, now);
         }
+
+        // The write stores this leader's epoch, so that its next window does not begin the pauses once more.
+        self.is_start_due |= self.has_pauses();
     }
 
     /// Makes no running pause last longer than one that begins now, after a change of the settings.

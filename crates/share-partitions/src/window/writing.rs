@@ -85,8 +85,7 @@ impl StateBatch {
     }
 
     /// The offset after all that a stored state has delivered.
-    #[must_use]
-    pub fn end_of(start_offset: Offset, batches: &[Self]) -> Offset {
+    fn end_of(start_offset: Offset, batches: &[Self]) -> Offset {
         batches.last().map_or(start_offset, |last| {
             Offset(last.last_offset.0.saturating_add(1)).max(start_offset)
         })
@@ -102,6 +101,9 @@ pub struct StateWrite {
     pub delivery_complete_count: i32,
     /// The offsets that have changed, in ascending order.
     pub batches: Vec<StateBatch>,
+    /// The offsets that the write archives or passes as archived, by ascending start. Unless the log confirms that
+    /// their batches are intact, the write must not be sent, and the window must be discarded.
+    pub unchecked: Vec<Range<Offset>>,
 }
 
 /// Consecutive records for the dead-letter queue.
@@ -164,23 +166,6 @@ impl Window {
         window
     }
 
-    /// Forgets the offsets from `end` on, which the log has lost and gives to new records. The stored state cannot go
-    /// back, so the caller must initialize it again at [`Self::start_offset`]. The next write then stores the rest.
-    pub fn truncate(&mut self, end: Offset) {
-        self.start = self.start.min(end.0);
-        self.spans.remove_from(end.0);
-        self.stored_start = Some(self.start_offset());
-        self.stored_end = self.start;
-
-        for span in self.spans.iter_mut() {
-            span.batch = span
-                .batch
-                .take()
-                .map(|batch| batch.start..batch.end.min(end.0));
-            span.persistence = Persistence::Due;
-        }
-    }
-
     /// Whether the writes of this window can have led to a stored state. Otherwise the group's offsets were altered or
     /// deleted, which the state epoch does not always show. No write may be running.
     #[must_use]
@@ -209,6 +194,18 @@ impl Window {
     /// Makes a write due if the share coordinator has no start offset, and is not about to get one.
     pub fn store_start_offset(&mut self) {
         self.is_start_due |= self.stored_start.is_none() && self.writing.is_none();
+    }
+
+    /// The write that stores only where the window has begun, if the share coordinator has no start offset yet. A
+    /// window that is discarded needs it, or its successor would apply the reset policy again.
+    #[must_use]
+    pub fn first_start_write(&self) -> Option<StateWrite> {
+        self.stored_start.is_none().then(|| StateWrite {
+            start_offset: Offset(self.stored_end),
+            delivery_complete_count: 0,
+            batches: Vec::new(),
+            unchecked: Vec::new(),
+        })
     }
 
     /// Makes a write due if the last one has failed.
@@ -271,6 +268,7 @@ impl Window {
             start_offset: self.start_offset(),
             delivery_complete_count,
             batches,
+            unchecked: self.unchecked.take(),
         })
     }
 

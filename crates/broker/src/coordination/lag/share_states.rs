@@ -10,7 +10,9 @@ use dohle_group_coordinator::GroupSummary;
 use dohle_metadata::Image;
 use dohle_model::{LeaderEpoch, PartitionIndex, TopicId};
 use dohle_protocol::ErrorCode;
-use dohle_share_coordinator::{SharePartitionKey, ShareState, ShareStateError, StateSummary};
+use dohle_share_coordinator::{
+    SharePartitionKey, ShareState, ShareStateError, StateSummary, reconcile,
+};
 use futures_util::future::join_all;
 use tokio::time::{Instant, timeout_at};
 
@@ -55,12 +57,11 @@ pub(super) async fn positions(
 
     let ends = EpochEnds::read(monitor, image, epochs, Instant::now() + REQUEST_TIMEOUT).await;
     let progress = |(key, state): (SharePartitionKey, Option<ShareState>)| {
-        let position = state.map_or(Position::Unknown, |mut state| {
+        let position = state.map_or(Position::Unknown, |state| {
             // A leader that does not answer reports no lag either.
-            if let Ok(Some(end)) = ends.of(&key, state.offsets_epoch) {
-                state.truncate(end);
-            }
-            Position::of_share_state(&state)
+            let end = ends.of(&key, state.offsets_epoch).ok().flatten();
+            let reconciled = end.and_then(|end| reconcile(&state, end));
+            Position::of_share_state(&reconciled.unwrap_or(state))
         });
 
         Some(PartitionProgress::new(
@@ -106,7 +107,7 @@ pub(crate) async fn summaries(
                 return Ok(summary);
             };
 
-            let mut state = match state_of(monitor, key, summary).await {
+            let state = match state_of(monitor, key, summary).await {
                 // The leader has just loaded the state, and has corrected it.
                 Err(error) if error.code == ErrorCode::FencedLeaderEpoch => {
                     return monitor.share_state.read_summary(key).await;
@@ -114,13 +115,11 @@ pub(crate) async fn summaries(
                 read => read?,
             };
 
-            let corrected = state
-                .truncate(end)
-                .map(|delivery_complete_count| StateSummary {
-                    start_offset: state.start_offset,
-                    delivery_complete_count,
-                    ..summary
-                });
+            let corrected = reconcile(&state, end).map(|reconciled| StateSummary {
+                start_offset: reconciled.start_offset,
+                delivery_complete_count: reconciled.delivery_complete_count(),
+                ..summary
+            });
 
             Ok(corrected.unwrap_or(summary))
         });

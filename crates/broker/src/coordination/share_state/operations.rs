@@ -32,10 +32,6 @@ pub(crate) trait StateOperation: Clone + Send + Sync + 'static {
         coordinator: &ShareCoordinator,
         key: SharePartitionKey,
     ) -> StateFuture<Self::Output>;
-    /// Whether the result would be wrong with a leader epoch that has ended.
-    fn needs_committed_metadata(&self) -> bool {
-        false
-    }
     /// The output if no state is stored at all.
     fn output_without_state() -> Self::Output;
 
@@ -112,20 +108,11 @@ impl StateOperation for InitialState {
         coordinator.initialize(key, self)
     }
 
-    fn needs_committed_metadata(&self) -> bool {
-        // No epoch ends before the offset 0.
-        self.start_offset > 0
-    }
-
     fn into_data(self) -> PartitionData<Self> {
-        let Self {
-            state_epoch,
-            start_offset,
-        } = self;
-
         initialize_share_group_state_request::PartitionData {
-            state_epoch,
-            start_offset,
+            state_epoch: self.state_epoch,
+            start_offset: self.start_offset,
+            offsets_epoch: self.offsets_epoch.map_or(-1, |epoch| epoch.0),
             ..Default::default()
         }
     }
@@ -134,6 +121,7 @@ impl StateOperation for InitialState {
         Self {
             state_epoch: data.state_epoch,
             start_offset: data.start_offset,
+            offsets_epoch: (data.offsets_epoch >= 0).then_some(LeaderEpoch(data.offsets_epoch)),
         }
     }
 }

@@ -7,17 +7,15 @@ use dohle_config::OffsetReset;
 use dohle_model::{LeaderEpoch, Offset};
 use dohle_protocol::ErrorCode;
 use dohle_share_coordinator::{
-    InitialState, ShareState, ShareStateError, UNINITIALIZED_START_OFFSET,
+    InitialState, ShareState, ShareStateError, StateUpdate, UNINITIALIZED_START_OFFSET, reconcile,
 };
 use dohle_share_partitions::{DeliveryState, StateBatch, Window};
 use tokio::time::Instant;
 
 use super::writing::refusal;
-use super::{Phase, Services, SharePartition};
+use super::{Phase, SharePartition};
 use crate::fetching::cold_read::offset_for_timestamp;
 
-/// The limit on [`unrecorded_reads`](Services::unrecorded_reads), where the entries of deleted groups would pile up.
-const UNRECORDED_READS_MAX: usize = 10_000;
 /// How long the search for the start of a new group waits for remote storage. The next fetch searches again.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(30);
 
@@ -54,57 +52,33 @@ impl SharePartition {
         self.services.spawn(async move {
             match share.load(latest).await {
                 Ok((state_epoch, window)) => share.activate(state_epoch, window, began),
-                Err(error) => share.end(Phase::Failed(error)),
+                // Java's consumer would throw this transient error at its application.
+                Err(ErrorCode::CoordinatorNotAvailable) => share.end(Phase::Failed(None)),
+                Err(error) => share.end(Phase::Failed(Some(error))),
             }
         });
     }
 
-    /// Returns the state epoch and the window. The error is the one for fetches, if any.
-    async fn load(&self, latest: Offset) -> Result<(i32, Window), Option<ErrorCode>> {
-        let persister = &self.services.persister;
-        let key = &self.key;
+    /// Returns the state epoch and the window.
+    async fn load(&self, latest: Offset) -> Result<(i32, Window), ErrorCode> {
         let leader_epoch = self.state.lock().leader_epoch;
-        let failed = |error| self.load_error(error);
+        let mut stored = self.read(leader_epoch).await?;
+        let is_inherited = stored.offsets_epoch < Some(self.leading_since);
 
-        let (mut read_in, mut stored) = self.read_first(leader_epoch).await.map_err(failed)?;
-        let delivered_in = (read_in < self.leading_since).then_some(read_in);
+        while let Some(reconciled) = self.reconcile(&stored) {
+            let replaced = self.replace(reconciled, leader_epoch).await;
+            replaced.map_err(|error| self.load_error(error))?;
+            stored = self.read(leader_epoch).await?;
+        }
 
-        let window = loop {
-            // This leader has yet to hear of a later epoch, so its log says nothing about these offsets.
-            if stored.offsets_epoch > Some(leader_epoch) {
-                return Err(Some(ErrorCode::NotLeaderOrFollower));
-            }
-
-            let (window, is_initialized) = self.restore(&stored, delivered_in).await?;
-            if read_in == leader_epoch && !is_initialized {
-                break window;
-            }
-
-            if is_initialized && let Some(window) = &window {
-                stored = ShareState {
-                    start_offset: window.start_offset().0,
-                    state_batches: Vec::new(),
-                    ..stored
-                };
-            }
-
-            // Until this read, the earlier leader could still write.
-            let fenced = persister.read(key, leader_epoch).await.map_err(failed)?;
-            let expected = ShareState {
-                offsets_epoch: fenced.offsets_epoch,
-                ..stored.clone()
-            };
-            if fenced == expected {
-                break window;
-            }
-
-            stored = fenced;
-            read_in = leader_epoch;
+        let Some((start_offset, batches)) = decode(&stored) else {
+            tracing::error!(share_partition = %self.key, "the state of a share partition has an unknown delivery state");
+            return Err(ErrorCode::UnknownServerError);
         };
 
         let settings = self.state.lock().settings;
-        let mut window = match window {
-            Some(window) => window,
+        let mut window = match start_offset {
+            Some(start_offset) => Window::restore(start_offset, &batches, &settings.window),
             None => Window::new(
                 self.reset_offset(settings.auto_offset_reset, latest)
                     .await?,
@@ -112,108 +86,70 @@ impl SharePartition {
         };
 
         // Within one leadership, a window has lasted until its pauses were over.
-        if delivered_in.is_some() {
+        if is_inherited {
             window.restart_pauses(self.now(), &settings.window);
         }
 
         Ok((stored.state_epoch, window))
     }
 
-    /// Reads the state with the epoch of the leader that has used it last, and also returns that epoch. It alone shows
-    /// where the log has lost records, so a read with `leader_epoch` must not replace it until the state is corrected.
-    ///
-    /// After an initialization, Kafka's coordinator stores the epoch 0 for as long as the same leader reads and writes.
-    /// It still fences with the true one, but only until it loads its log again.
-    async fn read_first(
-        &self,
-        leader_epoch: LeaderEpoch,
-    ) -> Result<(LeaderEpoch, ShareState), ShareStateError> {
-        let Services {
-            persister,
-            unrecorded_reads,
-            ..
-        } = &*self.services;
-        let stored_epoch = persister.read_summary(&self.key).await?.leader_epoch;
-        if stored_epoch >= self.leading_since {
-            unrecorded_reads.lock().remove(&self.key);
-        } else if unrecorded_reads.lock().get(&self.key) != Some(&self.leading_since) {
-            for epoch in [stored_epoch, LeaderEpoch(self.leading_since.0 - 1)] {
-                match persister.read(&self.key, epoch).await {
-                    Err(error) if error.code == ErrorCode::FencedLeaderEpoch => {}
-                    read => return Ok((epoch, read?)),
-                }
-            }
+    /// Reads the stored state, which fences earlier leaders.
+    async fn read(&self, leader_epoch: LeaderEpoch) -> Result<ShareState, ErrorCode> {
+        let stored = self.services.persister.read(&self.key, leader_epoch).await;
+        let stored = stored.map_err(|error| self.load_error(error))?;
 
-            let mut reads = unrecorded_reads.lock();
-            if reads.len() >= UNRECORDED_READS_MAX {
-                reads.pop_first();
-            }
-
-            reads.insert(self.key.clone(), self.leading_since);
+        // This leader has yet to hear of a later epoch, so its log says nothing about these offsets.
+        if stored.offsets_epoch > Some(leader_epoch) {
+            return Err(ErrorCode::NotLeaderOrFollower);
         }
 
-        Ok((leader_epoch, persister.read(&self.key, leader_epoch).await?))
+        Ok(stored)
     }
 
-    /// The window for a stored state, if that has a start offset. Also returns whether the state was initialized again,
-    /// because it had gone beyond the end of a shortened log.
-    async fn restore(
-        &self,
-        stored: &ShareState,
-        delivered_in: Option<LeaderEpoch>,
-    ) -> Result<(Option<Window>, bool), Option<ErrorCode>> {
-        let key = &self.key;
-        let settings = self.state.lock().settings.window;
-        let Some((start_offset, batches)) = decode(stored) else {
-            tracing::error!(share_partition = %key, "the state of a share partition has an unknown delivery state");
-            return Err(Some(ErrorCode::UnknownServerError));
-        };
-
-        let Some(start_offset) = start_offset else {
-            return Ok((None, false));
-        };
-
-        let mut window = Window::restore(start_offset, &batches, &settings);
-        let reached = StateBatch::end_of(start_offset, &batches);
-
-        let delivered_in = if batches.is_empty() {
-            None
-        } else {
-            delivered_in
-        };
-        let by_deliveries = self.first_new_offset(reached, delivered_in);
-
-        let epoch = stored
-            .offsets_epoch
-            .filter(|epoch| *epoch < self.leading_since);
-        let by_offsets_epoch = epoch
-            .and_then(|it| self.log.end_of_earlier_epoch(it))
-            .filter(|end| reached > *end);
-
-        let Some(first_new) = by_deliveries.into_iter().chain(by_offsets_epoch).min() else {
-            return Ok((Some(window), false));
-        };
+    /// The stored state without the records that the log has lost, if it has reached any. Kafka's coordinator stores no
+    /// epoch with the offsets, so nothing shows a loss there.
+    fn reconcile(&self, stored: &ShareState) -> Option<ShareState> {
+        let first_new = self.log.end_of_earlier_epoch(stored.offsets_epoch?)?;
+        let reconciled = reconcile(stored, first_new.0)?;
 
         tracing::warn!(
-            group = %key.group_id(), partition = %self.log.topic_partition(), %reached, %first_new,
+            group = %self.key.group_id(), partition = %self.log.topic_partition(), reached = stored.end_offset(), %first_new,
             "a share group had gone beyond the end of a log that has lost records; it continues at the first new one"
         );
-        window.truncate(first_new);
-
-        let initial = InitialState {
-            state_epoch: stored.state_epoch,
-            start_offset: window.start_offset().0,
-        };
-        self.services
-            .persister
-            .initialize(key, initial)
-            .await
-            .map_err(|error| self.load_error(error))?;
-
-        Ok((Some(window), true))
+        Some(reconciled)
     }
 
-    fn load_error(&self, error: ShareStateError) -> Option<ErrorCode> {
+    /// Stores a state that has gone back. Only an initialization can lower a start offset or a delivery state.
+    async fn replace(
+        &self,
+        state: ShareState,
+        leader_epoch: LeaderEpoch,
+    ) -> Result<(), ShareStateError> {
+        let persister = &self.services.persister;
+        let initial = InitialState {
+            state_epoch: state.state_epoch,
+            start_offset: state.start_offset,
+            offsets_epoch: Some(leader_epoch),
+        };
+        persister.initialize(&self.key, initial).await?;
+
+        if state.state_batches.is_empty() {
+            return Ok(());
+        }
+
+        let update = StateUpdate {
+            state_epoch: state.state_epoch,
+            leader_epoch,
+            is_epoch_current: true,
+            start_offset: state.start_offset,
+            delivery_complete_count: state.delivery_complete_count(),
+            state_batches: state.state_batches,
+        };
+        persister.write(&self.key, update).await
+    }
+
+    /// Logs an error of the share coordinator, and returns the code for fetches.
+    fn load_error(&self, error: ShareStateError) -> ErrorCode {
         // A member may ask before its group has initialised the partition, or after the offsets were deleted.
         if error.code == ErrorCode::InvalidRequest {
             tracing::debug!(share_partition = %self.key, %error, "a share partition has no state");
@@ -221,43 +157,7 @@ impl SharePartition {
             tracing::warn!(share_partition = %self.key, %error, "cannot read the state of a share partition");
         }
 
-        // Java's consumer would throw this transient error at its application.
-        Some(refusal(error).code).filter(|code| *code != ErrorCode::CoordinatorNotAvailable)
-    }
-
-    /// The offset from which on the log has other records than the group knows, if it was shortened below `reached`.
-    /// This needs only what Kafka's coordinator stores, and misses a loss before the last change of the leader.
-    /// `delivered_in` is the epoch of the stored deliveries, if they are those of an earlier leadership. Without any,
-    /// an operator may have set the offset at any time.
-    fn first_new_offset(
-        &self,
-        reached: Offset,
-        delivered_in: Option<LeaderEpoch>,
-    ) -> Option<Offset> {
-        let reader = self.log.reader();
-
-        if let Some(start) = self.log.mirror_epoch_start() {
-            let known_end = if delivered_in.is_some() {
-                start
-            } else {
-                reader.log_end_offset()
-            };
-            return (reached > known_end).then_some(start);
-        }
-
-        let end_of = |epoch| self.log.end_offset_for_epoch(epoch).map(|(_, end)| end);
-        if self.leading_since.0 <= 0 {
-            return None;
-        }
-
-        let inherited_end = end_of(LeaderEpoch(self.leading_since.0 - 1))?;
-
-        match delivered_in {
-            // The end of that epoch alone proves nothing: a leader may keep the epoch of its read while it leads.
-            Some(epoch) if reached > inherited_end => end_of(epoch),
-            Some(_) => None,
-            None => (reached > reader.log_end_offset()).then_some(inherited_end),
-        }
+        refusal(error).code
     }
 
     /// Applies `share.auto.offset.reset`.
@@ -295,6 +195,7 @@ impl SharePartition {
         state.phase = Phase::Active;
         state.state_epoch = Some(state_epoch);
         state.window = window;
+        state.damage_changes = self.log.reader().damage_changes();
         state.lease.allow_writes(began);
         state.wants_verification = state.lease.is_awaited();
 

@@ -10,7 +10,7 @@ use dohle_share_partitions::Window;
 use tokio::time::timeout_at;
 
 use super::loading::decode;
-use super::{Phase, SharePartition, State};
+use super::{Phase, Refusal, SharePartition, State};
 
 impl SharePartition {
     pub(super) fn has_lease(&self, state: &State, now: Duration) -> bool {
@@ -18,7 +18,7 @@ impl SharePartition {
     }
 
     /// The epoch that this leadership has by now. `None` if it has ended.
-    pub(super) fn current_epoch(&self) -> Option<LeaderEpoch> {
+    fn current_epoch(&self) -> Option<LeaderEpoch> {
         let epoch = self.log.leader_epoch()?;
 
         // This is checked last, so that the epoch cannot be that of a later leadership.
@@ -69,10 +69,22 @@ impl SharePartition {
         }
     }
 
-    /// Compares the window with the stored state, and gives it up if they differ. No write may be running.
-    pub(super) async fn read_again(self: &Arc<Self>) -> Result<(), ShareStateError> {
+    /// Makes sure that the stored state is the window's, because the coordinator would mistake a write of a deleted
+    /// group's window for one of its successor. Returns false if it has discarded the window. No write may be on its
+    /// way.
+    pub(super) async fn confirm_window(self: &Arc<Self>) -> Result<bool, ShareStateError> {
         let sent = self.now();
         let current_epoch = self.current_epoch();
+
+        // Only a read stores a raised epoch, by which the next leader finds the end of this one's records.
+        let is_confirmed = {
+            let state = self.state.lock();
+            state.lease.allows_writes(sent) && current_epoch <= Some(state.leader_epoch)
+        };
+        if is_confirmed || !self.services.persister.stores_state() {
+            return Ok(true);
+        }
+
         let leader_epoch = current_epoch.unwrap_or_else(|| self.state.lock().leader_epoch);
         let stored = self
             .services
@@ -88,28 +100,36 @@ impl SharePartition {
                 .is_some_and(|(start, batches)| state.window.is_stored_as(start, &batches))
         {
             state.lease.allow_writes(sent);
-            return Ok(());
+            return Ok(true);
         }
 
         tracing::info!(share_partition = %self.key, "the offsets of a share partition were altered or deleted");
         self.warn_of_dropped_letters(state);
-        self.reply(
-            std::mem::take(&mut state.unwritten),
-            &Err(ErrorCode::NotLeaderOrFollower.into()),
-        );
+
+        if self.discard_window(state, &ErrorCode::NotLeaderOrFollower.into()) {
+            self.start_loading();
+        }
+
+        Ok(false)
+    }
+
+    /// Gives up the window with its locks, and refuses the acknowledgements that wait. Returns whether the caller has
+    /// to load another one.
+    pub(super) fn discard_window(&self, state: &mut State, refusal: &Refusal) -> bool {
+        self.reply(std::mem::take(&mut state.unwritten), &Err(refusal.clone()));
 
         state.abort_tasks();
         state.state_epoch = None;
         state.window = Window::new(Offset(0));
         state.wants_verification = false;
 
-        if state.phase == Phase::Active {
+        let is_active = state.phase == Phase::Active;
+        if is_active {
             state.phase = Phase::Loading;
             self.mark(state);
-            self.start_loading();
         }
 
-        Ok(())
+        is_active
     }
 
     /// Renews the lease with a write that changes nothing, if records wait for that. A coordinator that was replaced

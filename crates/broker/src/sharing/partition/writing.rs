@@ -41,6 +41,25 @@ fn is_fencing(error: &ShareStateError) -> bool {
     )
 }
 
+/// The update with which a leader stores a write of its window.
+fn state_update(state: &State, write: StateWrite) -> StateUpdate {
+    let state_batches = write.batches.into_iter().map(|batch| StateBatch {
+        first_offset: batch.first_offset.0,
+        last_offset: batch.last_offset.0,
+        delivery_state: batch.state as i8,
+        delivery_count: batch.delivery_count,
+    });
+
+    StateUpdate {
+        state_epoch: state.state_epoch.expect("only a loaded window changes"),
+        leader_epoch: state.leader_epoch,
+        is_epoch_current: true,
+        start_offset: write.start_offset.0,
+        delivery_complete_count: write.delivery_complete_count,
+        state_batches: state_batches.collect(),
+    }
+}
+
 impl SharePartition {
     /// Starts the task that writes and verifies the state, unless it runs or has nothing to do.
     pub(super) fn write_if_due(self: &Arc<Self>, state: &mut State) {
@@ -53,39 +72,73 @@ impl SharePartition {
 
     /// The task that writes and verifies the state. It runs until nothing is left to do.
     async fn write(self: Arc<Self>) {
-        while let Some(is_verified) = self.begin_turn() {
-            // The coordinator would mistake a write of a deleted group's window for one of its successor.
-            let verified = if is_verified {
-                Ok(())
-            } else {
-                self.read_again().await
-            };
-            let verified = verified.inspect_err(|error| self.note_failure(error));
-
-            let Some((update, acknowledgements)) = self.begin_write() else {
-                if verified.is_ok()
-                    && let Err(error) = self.write_nothing().await
-                {
-                    self.note_failure(&error);
+        while self.begin_turn() {
+            match self.begin_write() {
+                Some((write, acknowledgements)) => {
+                    let result = self.store(write).await;
+                    self.reply(acknowledgements, &result);
                 }
-
-                continue;
-            };
-
-            let sent = self.now();
-            let result = match verified {
-                Ok(()) => self
-                    .services
-                    .persister
-                    .write(&self.key, update)
-                    .await
-                    .inspect_err(|it| self.note_failure(it)),
-                failed => failed,
-            };
-
-            self.end_write(result.is_ok(), sent);
-            self.reply(acknowledgements, &result.map_err(refusal));
+                None => self.verify_window().await,
+            }
         }
+    }
+
+    /// Compares the window with the stored state, and renews the lease if records wait for that.
+    async fn verify_window(self: &Arc<Self>) {
+        let verified = match self.confirm_window().await {
+            // A write that has become due renews the lease, too.
+            Ok(true) if !self.state.lock().window.is_write_due() => self.write_nothing().await,
+            confirmed => confirmed.map(drop),
+        };
+
+        if let Err(error) = verified {
+            self.note_failure(&error);
+        }
+    }
+
+    /// Carries out a write that the window has begun. Returns the answer to its acknowledgements.
+    async fn store(self: &Arc<Self>, mut write: StateWrite) -> Result<(), Refusal> {
+        let unchecked = std::mem::take(&mut write.unchecked);
+        if let Err(doubt) = self.check_batches(unchecked).await {
+            let first_start = self.state.lock().window.first_start_write();
+            if let Some(first_start) = first_start {
+                // `send` has logged an error, and the acknowledgements fail in any case.
+                let _ = self.send(first_start).await;
+            }
+
+            self.discard_doubtful_window(&doubt);
+            return Err(doubt.refusal());
+        }
+
+        match self.send(write).await {
+            Ok(Some(sent)) => {
+                self.end_write(Some(sent));
+                Ok(())
+            }
+            Ok(None) => Err(ErrorCode::NotLeaderOrFollower.into()),
+            Err(error) => {
+                self.end_write(None);
+                Err(refusal(error))
+            }
+        }
+    }
+
+    /// Sends a write to the share coordinator. Returns when it was sent, or `None` if the window was discarded instead.
+    async fn send(
+        self: &Arc<Self>,
+        write: StateWrite,
+    ) -> Result<Option<Duration>, ShareStateError> {
+        let note_failure = |error: &ShareStateError| self.note_failure(error);
+        if !self.confirm_window().await.inspect_err(note_failure)? {
+            return Ok(None);
+        }
+
+        let update = state_update(&self.state.lock(), write);
+        let sent = self.now();
+        let written = self.services.persister.write(&self.key, update).await;
+        written.inspect_err(note_failure)?;
+
+        Ok(Some(sent))
     }
 
     fn note_failure(&self, error: &ShareStateError) {
@@ -104,15 +157,11 @@ impl SharePartition {
         self.close();
     }
 
-    /// Ends the task if it has nothing to do. Otherwise returns whether the stored state is known to be the window's.
-    fn begin_turn(&self) -> Option<bool> {
-        let current_epoch = self.current_epoch();
+    /// Returns whether the task has something to do, and otherwise ends it.
+    fn begin_turn(&self) -> bool {
         let mut state = self.state.lock();
         if std::mem::take(&mut state.wants_verification) || state.window.is_write_due() {
-            // Only a read stores a raised epoch, by which the next leader finds the end of this one's records.
-            let is_verified =
-                state.lease.allows_writes(self.now()) && current_epoch <= Some(state.leader_epoch);
-            return Some(is_verified || !self.services.persister.stores_state());
+            return true;
         }
 
         state.is_writing = false;
@@ -122,47 +171,28 @@ impl SharePartition {
         // If there are any, the start of the log has passed their records.
         self.reply(acknowledgements, &Ok(()));
         self.settled.notify_waiters();
-        None
+        false
     }
 
     /// Returns the next write and the acknowledgements in it.
-    fn begin_write(&self) -> Option<(StateUpdate, Vec<UnwrittenAcknowledgement>)> {
+    fn begin_write(&self) -> Option<(StateWrite, Vec<UnwrittenAcknowledgement>)> {
         let mut state = self.state.lock();
-        let StateWrite {
-            start_offset,
-            delivery_complete_count,
-            batches,
-        } = state.window.begin_write()?;
-        let state_batches = batches.into_iter().map(|batch| StateBatch {
-            first_offset: batch.first_offset.0,
-            last_offset: batch.last_offset.0,
-            delivery_state: batch.state as i8,
-            delivery_count: batch.delivery_count,
-        });
-
-        let update = StateUpdate {
-            state_epoch: state.state_epoch.expect("only a loaded window changes"),
-            leader_epoch: state.leader_epoch,
-            is_epoch_current: true,
-            start_offset: start_offset.0,
-            delivery_complete_count,
-            state_batches: state_batches.collect(),
-        };
-
-        Some((update, std::mem::take(&mut state.unwritten)))
+        let write = state.window.begin_write()?;
+        Some((write, std::mem::take(&mut state.unwritten)))
     }
 
-    fn end_write(self: &Arc<Self>, is_written: bool, sent: Duration) {
+    /// Completes the running write. `sent` is its time if it has succeeded.
+    fn end_write(self: &Arc<Self>, sent: Option<Duration>) {
         let state = &mut *self.state.lock();
         let now = self.now();
         let settings = state.settings.window;
+        let is_written = sent.is_some();
         state.window.end_write(is_written, now, &settings);
         self.count_ranges(state);
 
-        if is_written {
-            self.renew_lease(state, sent);
-        } else {
-            self.check_locks_at(state, now + WRITE_RETRY_DELAY);
+        match sent {
+            Some(sent) => self.renew_lease(state, sent),
+            None => self.check_locks_at(state, now + WRITE_RETRY_DELAY),
         }
 
         if !is_written || settings.backoff.is_on() {

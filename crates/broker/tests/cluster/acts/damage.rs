@@ -14,6 +14,7 @@ use crate::model::Policy;
 use crate::site::damage::{StoredBatch, Wound};
 use crate::site::{Partition, Site};
 use crate::stage::Stage;
+use crate::workers::Workers;
 
 const MONTH_MS: i64 = 30 * 24 * 3_600_000;
 /// Longer than two checks of the retention.
@@ -69,6 +70,13 @@ impl Damage {
 
         stage.has_had_damage.set(true);
 
+        // A new group has all damaged batches before it.
+        let new_group = || Workers::new(&format!("latecomers{}", site.serial()));
+        let latecomers = stage.workers.is_some().then(new_group);
+        if let Some(latecomers) = &latecomers {
+            latecomers.join(site).await;
+        }
+
         match self {
             Self::Stopped => stop_all(site).await,
             Self::Crashed => site.kill(struck[0]),
@@ -92,6 +100,11 @@ impl Damage {
         }
 
         site.wait_until_running().await;
+
+        if let Some(latecomers) = &latecomers {
+            latecomers.work_once(site).await;
+            latecomers.work_once(site).await;
+        }
 
         let topics: BTreeSet<_> = victims.iter().map(|((topic, _), ..)| *topic).collect();
 
@@ -126,6 +139,10 @@ impl Damage {
                     &format!("{}-{}", partition.0, partition.1),
                 );
             }
+        }
+
+        if let Some(latecomers) = &latecomers {
+            latecomers.check(site).await;
         }
 
         stage.work_during(site, sleep(Duration::from_secs(1))).await;

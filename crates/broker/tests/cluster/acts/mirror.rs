@@ -262,7 +262,12 @@ pub(super) async fn stop(stage: &Stage<'_>, is_planned: bool) {
     let application = Application::new(source, stage.position(source), &is_over);
     let application = stage.has_application(source).then_some(&application);
     let operate = async {
-        watch_during(stage, mirror, sleep(WORK)).await;
+        let watched = watch_during(stage, mirror, sleep(WORK));
+        match &stage.workers {
+            Some(workers) => workers.work_during(source, watched).boxed_local().await,
+            None => watched.await,
+        }
+
         stop_and_check(stage, is_planned, application)
             .boxed_local()
             .await;

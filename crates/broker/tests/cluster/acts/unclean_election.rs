@@ -108,6 +108,11 @@ impl UncleanElection {
         for ((partition, mut former), epoch) in
             PARTITIONS.into_iter().zip(former_models).zip(epochs)
         {
+            // As in Kafka, a share group may pass over the records that return.
+            if let Some(workers) = &stage.workers {
+                workers.may_skip(former.values_below(i64::MAX));
+            }
+
             let end = site.end_of_epoch(partition, epoch).await;
             let continues_after_bucket = end > former.known_end();
             site.count(

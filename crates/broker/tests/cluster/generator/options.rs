@@ -65,7 +65,9 @@ impl Generator {
 
     /// Adds the topic that loses its old records.
     pub(super) fn add_archive_topic(&self, scenario: &mut Scenario) {
-        scenario.clients.insert(Clients::Archive);
+        scenario
+            .clients
+            .extend([Clients::Archive, Clients::Workers]);
 
         if self.below(3) == 0 {
             scenario.clients.insert(Clients::Purger);
@@ -239,7 +241,9 @@ impl Generator {
 
         // A mirror takes the gaps of an aged log for damage, as `plans/failing/mirror_copies_old_gaps.plan` shows.
         scenario.aged_without = None;
-        scenario.clients.insert(Clients::Application);
+        scenario
+            .clients
+            .extend([Clients::Application, Clients::Workers]);
 
         // A mirror fails a partition whose tombstones may have expired before it has copied them.
         set(scenario, LEDGER, ("delete.retention.ms", "86400000"));
