@@ -176,9 +176,9 @@ impl Workers {
 
     /// Works until each job of a log is done.
     pub(crate) async fn finish(&self, site: &Site<'_>, partition: Partition, log: &Log) {
-        let first_skipped = async || {
-            // Retention may take jobs meanwhile.
-            let start = until(async || site.log_start(partition).await).await;
+        let first_skipped = || {
+            // Jobs may be deleted before their delivery. A reversed mirror still has those that its source has deleted.
+            let start = site.model(partition, |model| model.start_max());
             let done = self.done.borrow();
             let mut jobs = log.entries.range(start..);
             jobs.find(|(_, entry)| entry.value().is_some_and(|job| !done.contains(job)))
@@ -187,7 +187,7 @@ impl Workers {
         until(async || {
             while self.work_on(site, partition).await > 0 {}
 
-            match first_skipped().await {
+            match first_skipped() {
                 Some(job) => Err(format!("{} skips {job:?} of {partition:?}", self.group)),
                 None => Ok(()),
             }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use dohle_protocol::record_batch::BatchHeader;
 use tokio::time::sleep;
 
+use crate::archive::ARCHIVE;
 use crate::invariants::check_replicas_are_equal;
 use crate::model::Policy;
 use crate::site::damage::{StoredBatch, Wound};
@@ -53,11 +54,9 @@ impl Damage {
         for partition in site.history().partitions() {
             // Their records may go at any time, on each replica at another one.
             if !matches!(site.model(partition, |model| model.policy), Policy::Ms(_)) {
-                victims.push((
-                    partition,
-                    site.wait_until_in_sync(partition).await,
-                    site.read(partition).await.start,
-                ));
+                let replicas = site.wait_until_in_sync(partition).await;
+                let start = start_of_copies(stage, partition, &replicas).await;
+                victims.push((partition, replicas, start));
             }
         }
 
@@ -236,6 +235,19 @@ impl Damage {
             Wound::LostFolder,
         ])
     }
+}
+
+/// The offset from which on each replica, or else the bucket, has the records of a partition.
+async fn start_of_copies(stage: &Stage<'_>, partition: Partition, replicas: &[u8]) -> i64 {
+    let site = stage.home();
+    let start = site.read(partition).await.start;
+    if partition.0 != ARCHIVE || stage.is_tiered.get() {
+        return start;
+    }
+
+    // After the end of tiering, each replica begins where its own local retention has left it.
+    let local_start = |node: &u8| site.segment_offsets(*node, partition).first().copied();
+    replicas.iter().filter_map(local_start).fold(start, i64::max)
 }
 
 /// Whether a wound may give a batch a leader epoch that is in order with its neighbours'. Nothing tells that from a
