@@ -69,6 +69,9 @@ pub struct Damage {
     pub offsets: Range<Offset>,
     /// The start of the oldest transaction whose marker may be among the records, or else the start of the records.
     pub(crate) undecided_from: Offset,
+    /// Whether the file of the records could not be opened. That is no evidence of a loss, so such an entry is not
+    /// stored, and lasts only until the next check of its segment.
+    is_unopened: bool,
 }
 
 /// All damage of a log, ordered by offset. Holes do not overlap each other.
@@ -99,6 +102,7 @@ impl KnownDamage {
                 kind,
                 offsets: start..end,
                 undecided_from: start,
+                is_unopened: false,
             })
         };
 
@@ -109,7 +113,7 @@ impl KnownDamage {
     pub(crate) fn write(&self, folder: &Folder) -> io::Result<()> {
         let path = folder.path.join(FILE_NAME);
 
-        if self.0.is_empty() {
+        if self.stored().next().is_none() {
             folder.remove_if_there(&path)?;
             return folder.sync();
         }
@@ -125,7 +129,7 @@ impl KnownDamage {
 
         folder.disk.replace_file(
             &path,
-            &checkpoint::encode_checked(self.0.iter().map(line).collect()),
+            &checkpoint::encode_checked(self.stored().map(line).collect()),
         )
     }
 
@@ -135,8 +139,12 @@ impl KnownDamage {
 
     /// Whether both would be stored as the same file.
     pub(crate) fn has_same_entries(&self, other: &Self) -> bool {
-        let stored = |damage: &Damage| (damage.kind, damage.offsets.clone());
-        self.0.iter().map(stored).eq(other.0.iter().map(stored))
+        let entry = |damage: &Damage| (damage.kind, damage.offsets.clone());
+        self.stored().map(entry).eq(other.stored().map(entry))
+    }
+
+    fn stored(&self) -> impl Iterator<Item = &Damage> {
+        self.0.iter().filter(|damage| !damage.is_unopened)
     }
 
     /// The entries that are unreadable or accepted.
@@ -176,15 +184,35 @@ impl KnownDamage {
 
     /// Marks records as unreadable, except those that are in a hole already.
     pub(crate) fn add_unreadable(&mut self, offsets: Range<Offset>) {
+        // The evidence replaces an entry that would not be stored.
+        self.forget_unopened(&offsets);
+        self.add_hole(offsets, false);
+    }
+
+    /// Like [`Self::add_unreadable`], for a segment whose file cannot be opened.
+    pub(crate) fn add_unopened(&mut self, offsets: Range<Offset>) {
+        self.add_hole(offsets, true);
+    }
+
+    /// Forgets that the segment with these offsets could not be opened.
+    pub(crate) fn forget_unopened(&mut self, offsets: &Range<Offset>) {
+        self.0
+            .retain(|it| !it.is_unopened || overlap(&it.offsets, offsets).is_none());
+    }
+
+    fn add_hole(&mut self, offsets: Range<Offset>, is_unopened: bool) {
         let mut new = Self::default();
         new.insert(DamageKind::Unreadable, offsets);
         for hole in self.holes() {
             new.remove_holes(&hole.offsets);
         }
 
-        for damage in new.0 {
-            self.insert(damage.kind, damage.offsets);
-        }
+        let added = new.0.into_iter().map(|damage| Damage {
+            is_unopened,
+            ..damage
+        });
+        self.0.extend(added);
+        self.0.sort_by_key(|damage| damage.offsets.start);
     }
 
     pub(crate) fn add_lost_end(&mut self, offsets: Range<Offset>) {
@@ -206,6 +234,7 @@ impl KnownDamage {
                     kind,
                     undecided_from: offsets.start,
                     offsets,
+                    is_unopened: false,
                 },
             );
         }
@@ -384,6 +413,18 @@ mod tests {
             .iter()
             .map(|it| (it.kind.name(), it.offsets.start.0, it.offsets.end.0))
             .collect()
+    }
+
+    #[test]
+    fn hole_of_an_unopened_file_is_stored_once_it_has_evidence() {
+        let mut damage = KnownDamage::default();
+        damage.add_unopened(Offset(10)..Offset(20));
+        assert_eq!(damage.stored().count(), 0);
+
+        damage.add_unreadable(Offset(10)..Offset(20));
+        damage.forget_unopened(&(Offset(10)..Offset(20)));
+        assert_eq!(entries(&damage), [("unreadable", 10, 20)]);
+        assert_eq!(damage.stored().count(), 1);
     }
 
     #[test]

@@ -559,6 +559,12 @@ impl PartitionLog {
             && !self.names_changed
             && sealed.iter().all(|segment| segment.is_durable());
 
+        for segment in segments.iter().filter(|it| it.has_grown_unverified()) {
+            if let Err(error) = segment.verify_time() {
+                tracing::warn!(path = %segment.path("log").display(), %error, "cannot verify the time index of a segment");
+            }
+        }
+
         let active = self.active();
         active.seal()?;
         self.save_damage()?;

@@ -343,6 +343,14 @@ impl Segment {
         self.folder.disk.open(&self.path(suffix), OpenMode::Read)
     }
 
+    /// The `.log` file, if it is open for appends.
+    pub(crate) fn appended_file(&self) -> Option<Arc<dyn DiskFile>> {
+        match &self.inner.read().handle {
+            Handle::Open(file) => Some(Arc::clone(file)),
+            Handle::OnDemand(_) => None,
+        }
+    }
+
     /// Returns the `.log` file for an append, and keeps it open for the next one.
     pub(crate) fn file_for_appends(self: &Arc<Self>) -> io::Result<Arc<dyn DiskFile>> {
         if let Handle::Open(file) = &self.inner.read().handle {

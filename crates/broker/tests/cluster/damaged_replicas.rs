@@ -633,11 +633,37 @@ fn sole_replica_that_cannot_open_a_segment_goes_on_and_recovers_by_itself() {
 
         site.stop(1).await;
         site.start(1).await;
-        wait_for_unopenable_segment(site, 1).await;
         site.write(EVENTS, &["k"]).await;
 
+        // A reader makes the node notice it, also for the second time.
+        for _ in 0..2 {
+            set_second_segment_forbidden(site, 1, true);
+            assert!(site.read_from(EVENTS, 3).await.is_err());
+            wait_for_unopenable_segment(site, 1).await;
+
+            set_second_segment_forbidden(site, 1, false);
+            assert_whole(site, &[&VALUES[..], &["k"]].concat()).await;
+        }
+    });
+}
+
+#[test]
+fn compaction_that_cannot_open_a_segment_reports_it_and_goes_on_afterwards() {
+    simulate_one(3, ONE, async |site| {
+        fill(site, &[]).await;
+        site.write(EVENTS, &["a=new", "x", "y", "z"]).await;
+
+        set_second_segment_forbidden(site, 1, true);
+        site.configure(TOPIC, &ALWAYS_COMPACTED).await;
+        wait_for_unopenable_segment(site, 1).await;
+
         set_second_segment_forbidden(site, 1, false);
-        assert_whole(site, &[&VALUES[..], &["k"]].concat()).await;
+        site.wait_for_repairs().await;
+        wait_for(
+            async || site.read(EVENTS).await,
+            |log| !log.values().contains(&"a"),
+        )
+        .await;
     });
 }
 

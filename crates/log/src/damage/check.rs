@@ -68,6 +68,15 @@ pub(crate) fn report_corrupt(
     );
 }
 
+/// Whether a check could open the file of its segment. If not, all its bytes count as corrupt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum FileState {
+    Open,
+    Missing,
+    /// The file is there, and may have all its records.
+    Unopenable,
+}
+
 /// The check of one segment, up to the end that it had at the beginning. It needs no lock.
 #[derive(Debug)]
 pub struct SegmentCheck {
@@ -75,8 +84,7 @@ pub struct SegmentCheck {
     end_offset: Offset,
     truncations: u16,
     scan: SegmentScan,
-    /// Whether the file could not be opened, so that all its bytes count as corrupt.
-    is_unopenable: bool,
+    file: FileState,
     known: KnownDamage,
     findings: ScanFindings,
     /// The comparison of the derived files. `None` if only the batches are checked, or if some are corrupt: their
@@ -90,13 +98,13 @@ impl SegmentCheck {
         epochs: ExpectedEpochs,
         known: KnownDamage,
     ) -> io::Result<Self> {
-        let file = CheckedFile::open(segment)?;
+        let (opened, file) = CheckedFile::open(segment)?;
         Ok(Self {
             segment: Arc::clone(segment),
             end_offset: segment.next_offset(),
             truncations: 0,
-            is_unopenable: file.0.is_none(),
-            scan: segment.scan_of(Arc::new(file), 0).with_epochs(epochs),
+            file,
+            scan: segment.scan_of(opened, 0).with_epochs(epochs),
             known,
             findings: ScanFindings::default(),
             derived: None,
@@ -148,8 +156,17 @@ impl SegmentCheck {
         Ok(self.scan.position() - start)
     }
 
-    /// Makes the readers of the segment avoid its corrupt bytes, and logs new ones.
-    pub(crate) fn finish(self, topic_partition: &TopicPartition) -> ScanFindings {
+    /// Makes the readers of the segment avoid its corrupt bytes, logs new ones, and enters the findings in `damage`.
+    pub(crate) fn finish(self, topic_partition: &TopicPartition, damage: &mut KnownDamage) {
+        let covered = self.segment.base_offset()..self.end_offset;
+        damage.forget_unopened(&covered);
+
+        if self.file == FileState::Unopenable {
+            damage.add_unopened(covered);
+        } else {
+            self.findings.apply_to(damage);
+        }
+
         let former = self.segment.corrupt_ranges();
         for place in &self.findings.corrupt {
             if !former.contains(place) {
@@ -158,8 +175,7 @@ impl SegmentCheck {
         }
 
         self.segment.set_corrupt_ranges(&self.findings.corrupt);
-        self.segment.set_unopenable(self.is_unopenable);
-        self.findings
+        self.segment.set_unopenable(self.file != FileState::Open);
     }
 }
 
@@ -206,8 +222,8 @@ impl PartitionLog {
         }
 
         let derived = check.derived.take();
-        let findings = check.finish(&self.topic_partition);
-        self.change_damage(|damage| findings.apply_to(damage))?;
+        let topic_partition = self.topic_partition.clone();
+        self.change_damage(|damage| check.finish(&topic_partition, damage))?;
 
         match derived {
             Some(derived) => self.mend_derived_files(&segments[..=at], &derived),
@@ -315,7 +331,7 @@ fn read_intact(
     bytes_max: usize,
 ) -> io::Result<IntactRecords> {
     // The batch before the first one confirms its offset.
-    let file = Arc::new(CheckedFile::open(segment)?);
+    let (file, _) = CheckedFile::open(segment)?;
     let mut scan = segment
         .scan_of_before(file, offsets.start)?
         .with_epochs(epochs);
@@ -363,7 +379,8 @@ fn read_intact(
 
 /// Begins to read a segment from the disk, as a check does.
 pub(crate) fn scan_past_cache(segment: &Segment, position: u64) -> io::Result<SegmentScan> {
-    Ok(segment.scan_of(Arc::new(CheckedFile::open(segment)?), position))
+    let (file, _) = CheckedFile::open(segment)?;
+    Ok(segment.scan_of(file, position))
 }
 
 /// A file that is read past the page cache. Pages that cannot be read appear as zeros, and so count as damage: a bad
@@ -373,11 +390,19 @@ struct CheckedFile(Option<Arc<dyn DiskFile>>);
 
 impl CheckedFile {
     /// Fails only for a shortage.
-    fn open(segment: &Segment) -> io::Result<Self> {
-        match segment.open_file("log") {
-            Err(error) if Fault::of(&error) == Fault::Shortage => Err(error),
-            opened => Ok(Self(opened.ok())),
-        }
+    fn open(segment: &Segment) -> io::Result<(Arc<dyn DiskFile>, FileState)> {
+        let (file, state) = match segment.open_file("log") {
+            Ok(file) => (Some(file), FileState::Open),
+            Err(error) if Fault::of(&error) == Fault::Shortage => return Err(error),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => (None, FileState::Missing),
+            // Readers go on with a file that is open for appends. A read past the cache would spoil that handle.
+            Err(_) => match segment.appended_file() {
+                Some(file) => return Ok((file, FileState::Open)),
+                None => (None, FileState::Unopenable),
+            },
+        };
+
+        Ok((Arc::new(Self(file)), state))
     }
 }
 

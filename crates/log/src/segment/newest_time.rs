@@ -63,6 +63,13 @@ impl Segment {
         Ok(())
     }
 
+    /// Whether the index may have new entries that build on an unverified one. After a restart, they would vouch for
+    /// all batches before them.
+    pub(crate) fn has_grown_unverified(&self) -> bool {
+        let claim = self.inner.read().unverified_time;
+        claim.is_some_and(|claim| self.size_bytes() > claim.size_bytes)
+    }
+
     /// The largest timestamp among the claimed one and those of the batches that it does not vouch for.
     fn newest_batch_since(&self, claim: IndexedTime) -> io::Result<(i64, Offset)> {
         let position = self

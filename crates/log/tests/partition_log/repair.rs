@@ -227,6 +227,9 @@ fn segment_that_cannot_be_opened_is_damaged_until_it_can_and_is_never_replaced()
 
     log.close().unwrap();
     let mut log = reopen(&disk, true);
+    assert_eq!(damage(&log), [], "nothing says that the records are lost");
+
+    check(&mut log);
     assert_eq!(damage(&log), [(DamageKind::Unreadable, 36..72)]);
     assert!(log.reader().unopened_segments()[0].error.is_some());
 
@@ -236,6 +239,39 @@ fn segment_that_cannot_be_opened_is_damaged_until_it_can_and_is_never_replaced()
     check(&mut log);
     assert!(damage(&log).is_empty() && log.reader().unopened_segments().is_empty());
     assert_eq!(all_records(&log), all_records(&healthy));
+}
+
+#[test]
+fn gaps_in_a_segment_that_could_not_be_opened_are_no_damage_afterwards() {
+    let disk = disk(1);
+    let mut log = PartitionLog::open(options(&disk, compacted())).unwrap();
+    for key in [0, 1, 1, 1, 2] {
+        let mut batch = BatchBuilder::default();
+        batch.record(NOW, Some(&[key]), Some(b"value"), &[]);
+        append_all(&mut log, &[validated(batch)]).remove(0).unwrap();
+    }
+
+    log.roll(NOW).unwrap();
+    compact(&mut log, &disk, BUFFER_BYTES, NOW).unwrap();
+
+    let file = path(&segment_names(&disk)[0]);
+    disk.set_forbidden(&file, true);
+    check(&mut log);
+    assert_eq!(damage(&log), [(DamageKind::Unreadable, 0..5)]);
+
+    disk.set_forbidden(&file, false);
+    check(&mut log);
+    assert_eq!(damage(&log), []);
+}
+
+#[test]
+fn segment_that_is_open_for_appends_is_intact_without_its_permissions() {
+    let (disk, mut log) = filled();
+    fill(&mut log, 1);
+
+    disk.set_forbidden(&path(segment_names(&disk).last().unwrap()), true);
+    check(&mut log);
+    assert_eq!(damage(&log), []);
 }
 
 #[test]

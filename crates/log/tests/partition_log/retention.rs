@@ -259,6 +259,21 @@ fn time_index_that_has_lost_any_end_expires_no_young_record() {
 }
 
 #[test]
+fn later_entries_do_not_hide_that_a_time_index_has_lost_its_end() {
+    let disk = closed_with_one_young_batch(false);
+    let index = disk
+        .open(&path(FIRST_TIME_INDEX), OpenMode::ReadWrite)
+        .unwrap();
+    index.set_size(index.size_bytes().unwrap() - 12).unwrap();
+
+    let mut log = reopen_with_retention(&disk);
+    append(&mut log, &Sent::at(&[NOW - 1100]), 0).unwrap();
+    log.close().unwrap();
+
+    assert!(!expires_at(&mut reopen_with_retention(&disk), NOW));
+}
+
+#[test]
 fn flipped_bit_in_a_time_index_neither_expires_young_records_nor_keeps_old_ones() {
     for is_sealed in [true, false] {
         let intact = closed_with_one_young_batch(is_sealed);

@@ -40,7 +40,8 @@ fn name_of(wait: Wait) -> &'static str {
 fn finding_of(wait: Wait) -> &'static str {
     match wait {
         Wait::OtherReplicas | Wait::UncleanElection => "no-leader",
-        Wait::Bucket | Wait::RemoteRecords => "tiering-fails",
+        Wait::Bucket => "bucket-unusable",
+        Wait::RemoteRecords => "tiering-fails",
     }
 }
 

@@ -337,8 +337,12 @@ impl ReplicaManager {
                     .insert(identity(partition));
 
                 // Last, because the end of the repair lets the compaction try again.
-                if let CompactionError::Damaged { offset, .. } = error {
-                    partition.suspect_damage(offset);
+                match error {
+                    CompactionError::Damaged { offset, .. } => partition.suspect_damage(offset),
+                    CompactionError::Storage(_) => {
+                        partition.request_check(Offset(0)..partition.reader().log_end_offset())
+                    }
+                    _ => {}
                 }
             }
         }

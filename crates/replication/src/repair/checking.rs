@@ -218,9 +218,7 @@ impl Partition {
             let path = segment.path.display();
             let cause = match segment.error.as_ref().map(without_path) {
                 Some(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                Some(error) => format!(
-                    "cannot open {path}: {error}; make the file readable, or remove it to have it repaired"
-                ),
+                Some(error) => format!("cannot open {path}: {error}; make the file readable"),
                 None => {
                     self.suspect_damage(segment.base_offset);
                     format!("{path} can be opened again, and is being checked")
@@ -235,6 +233,7 @@ impl Partition {
 
     fn on_checked(&self, check: SegmentCheck) {
         let _operation = self.directory().operation();
+        let changes_before = self.reader().damage_changes();
         let rebuilt = self
             .with_open_log(|log| log.on_checked(check))
             .transpose()
@@ -243,6 +242,11 @@ impl Partition {
         if rebuilt != RebuiltFiles::default() {
             self.count_repair();
             self.join_next_round();
+        }
+
+        // A file that can be read again must be reported if it fails once more.
+        if self.reader().damage_changes() != changes_before {
+            self.directory().forget_unreadable();
         }
 
         if rebuilt.has_leader_epochs {

@@ -247,7 +247,10 @@ async fn start_of_copies(stage: &Stage<'_>, partition: Partition, replicas: &[u8
 
     // After the end of tiering, each replica begins where its own local retention has left it.
     let local_start = |node: &u8| site.segment_offsets(*node, partition).first().copied();
-    replicas.iter().filter_map(local_start).fold(start, i64::max)
+    replicas
+        .iter()
+        .filter_map(local_start)
+        .fold(start, i64::max)
 }
 
 /// Whether a wound may give a batch a leader epoch that is in order with its neighbours'. Nothing tells that from a

@@ -212,8 +212,7 @@ impl LogLoader<'_> {
                 let expected = epochs_around(segments, at, epochs.entries().to_vec());
                 let mut check = SegmentCheck::new(segment, expected, self.damage.clone())?;
                 check.advance(u64::MAX)?;
-                let findings = check.finish(&self.options.topic_partition);
-                findings.apply_to(&mut self.damage);
+                check.finish(&self.options.topic_partition, &mut self.damage);
             }
         }
 
