@@ -274,6 +274,21 @@ tests:
             exp_annotations:
               summary: "2 partitions of orders have records that should be in the bucket by now"
 
+  - name: PartitionsWaitForBucket
+    interval: 1m
+    input_series:
+      - series: dohle_remote_waiting_partitions{job="kafka",instance="a",topic="orders"}
+        values: 0 2x3 0
+    alert_rule_test:
+      - { alertname: PartitionsWaitForBucket, eval_time: 1m }
+      - { alertname: PartitionsWaitForBucket, eval_time: 5m }
+      - alertname: PartitionsWaitForBucket
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { job: kafka, topic: orders }
+            exp_annotations:
+              summary: "2 partitions of orders can be neither written nor read: their leaders wait for the bucket"
+
   - name: UploadLagUnknown
     interval: 1m
     input_series:

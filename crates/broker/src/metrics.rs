@@ -159,7 +159,7 @@ metrics! {
     AT_MIN_ISR = Gauge "kafka_server_replicamanager_atminisrpartitioncount" [],
         "The partitions led by this broker that would refuse records sent with `acks=all` without one more replica.";
     OFFLINE_REPLICAS = Gauge "kafka_server_replicamanager_offlinereplicacount" [],
-        "The replicas of this broker that cannot be used, because their log directory has failed.";
+        "The replicas of this broker that cannot be used, because their log directory has failed or they wait for the bucket.";
     REASSIGNING = Gauge "kafka_server_replicamanager_reassigningpartitions" [],
         "The partitions led by this broker that are being moved.";
 
@@ -296,6 +296,8 @@ metrics! {
         "The partitions led by this broker that exceed this limit.";
     REMOTE_UNKNOWN = Gauge "dohle_remote_unknown_partitions" ["topic"],
         "The partitions led by this broker whose remote size or upload lag is not known.";
+    REMOTE_WAITING = Gauge "dohle_remote_waiting_partitions" ["topic"],
+        "The partitions that are offline, because this broker waits for the bucket before it leads them.";
     REMOTE_FAILING = Gauge "dohle_remote_failing_partitions" ["topic"],
         "The replicas on this broker whose uploads or deletions fail, or that have a missing or damaged object.";
     REMOTE_SIZE = Gauge "kafka_server_brokertopicmetrics_remotelogsizebytes" ["topic"],

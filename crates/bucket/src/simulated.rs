@@ -49,6 +49,19 @@ impl Faults {
     }
 }
 
+/// A kind of request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Operation {
+    /// [`Bucket::get`].
+    Read,
+    /// [`Bucket::put`] and [`Bucket::put_if`].
+    Write,
+    /// [`Bucket::list`] and [`Bucket::walk`].
+    List,
+    /// [`Bucket::delete`].
+    Delete,
+}
+
 /// How often each operation was called, with or without success.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
@@ -63,6 +76,15 @@ pub struct Counts {
 }
 
 impl Counts {
+    fn add(&mut self, operation: Operation) {
+        match operation {
+            Operation::Read => self.reads += 1,
+            Operation::Write => self.writes += 1,
+            Operation::List => self.lists += 1,
+            Operation::Delete => self.deletes += 1,
+        }
+    }
+
     /// The number of writes and deletions.
     #[must_use]
     pub fn changes(self) -> u64 {
@@ -86,6 +108,7 @@ struct State {
     /// Each runtime with its own time and ours at the first meeting. The instants of two runtimes are unrelated.
     clocks: Vec<(Handle, Instant, Duration)>,
     has_outage: bool,
+    refusal: Option<(Operation, &'static str)>,
     hides_sizes: bool,
     faults: Faults,
     counts: Counts,
@@ -120,10 +143,13 @@ impl State {
         Ok(())
     }
 
-    fn count(&mut self, key: &str, operation: fn(&mut Counts) -> &mut u64) {
-        *operation(&mut self.counts) += 1;
+    fn count(&mut self, operation: Operation, key: &str) {
         let folder = key.split('/').nth(2).unwrap_or_default();
-        *operation(self.folder_counts.entry(folder.to_owned()).or_default()) += 1;
+        self.counts.add(operation);
+        self.folder_counts
+            .entry(folder.to_owned())
+            .or_default()
+            .add(operation);
     }
 
     fn catch_up(&mut self) {
@@ -164,6 +190,11 @@ impl SimulatedBucket {
     /// During an outage, every operation fails at once and has no effect.
     pub fn set_outage(&self, has_outage: bool) {
         self.state().has_outage = has_outage;
+    }
+
+    /// Makes one operation fail for the keys that contain a text, as a missing permission does. `None` ends that.
+    pub fn set_refusal(&self, refusal: Option<(Operation, &'static str)>) {
+        self.state().refusal = refusal;
     }
 
     /// From now on, listings give each object the size 0.
@@ -240,6 +271,18 @@ impl SimulatedBucket {
         Duration::from_millis(1 + self.randomness.below(time.as_millis() as u64))
     }
 
+    /// Counts a request, and fails it if it is refused.
+    async fn admit(&self, operation: Operation, key: &str) -> Result<(), BucketError> {
+        self.state().count(operation, key);
+
+        let refusal = self.state().refusal;
+        if refusal.is_some_and(|(refused, part)| refused == operation && key.contains(part)) {
+            sleep(LATENCY_MAX).await;
+            return failed("denies the access");
+        }
+        Ok(())
+    }
+
     /// Carries a request to the bucket, and its answer back.
     async fn request<T>(
         &self,
@@ -297,14 +340,14 @@ fn failed<T>(what: &str) -> Result<T, BucketError> {
 #[async_trait]
 impl Bucket for SimulatedBucket {
     async fn get(&self, key: &str) -> Result<Option<Object>, BucketError> {
-        self.state().count(key, |counts| &mut counts.reads);
+        self.admit(Operation::Read, key).await?;
         let key = key::of_object("", key)?;
         self.request(|state| Ok(state.objects.get(&key).cloned()))
             .await
     }
 
     async fn put(&self, key: &str, bytes: Bytes) -> Result<(), BucketError> {
-        self.state().count(key, |counts| &mut counts.writes);
+        self.admit(Operation::Write, key).await?;
         self.change(Change::Put(key::of_object("", key)?, Object::of(bytes)))
             .await
     }
@@ -315,7 +358,7 @@ impl Bucket for SimulatedBucket {
         bytes: Bytes,
         expected: Option<&Version>,
     ) -> Result<Version, BucketError> {
-        self.state().count(key, |counts| &mut counts.writes);
+        self.admit(Operation::Write, key).await?;
 
         let object = Object::of(bytes);
         let version = object.version.clone();
@@ -334,7 +377,7 @@ impl Bucket for SimulatedBucket {
     }
 
     async fn list(&self, folder: &str) -> Result<Listing, BucketError> {
-        self.state().count(folder, |counts| &mut counts.lists);
+        self.admit(Operation::List, folder).await?;
 
         let start = if folder.is_empty() {
             String::new()
@@ -365,7 +408,7 @@ impl Bucket for SimulatedBucket {
     }
 
     async fn walk(&self, folder: &str, visitor: &mut Visitor<'_>) -> Result<(), BucketError> {
-        self.state().count(folder, |counts| &mut counts.lists);
+        self.admit(Operation::List, folder).await?;
 
         let start = key::of_object("", folder)? + "/";
         self.request(|state| {
@@ -390,10 +433,8 @@ impl Bucket for SimulatedBucket {
     }
 
     async fn delete(&self, keys: &[String]) -> Result<(), BucketError> {
-        self.state()
-            .count(keys.first().map_or("", String::as_str), |counts| {
-                &mut counts.deletes
-            });
+        let first = keys.first().map_or("", String::as_str);
+        self.admit(Operation::Delete, first).await?;
 
         let mut keys = keys
             .iter()

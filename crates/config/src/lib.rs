@@ -77,7 +77,7 @@ pub use mirror_config::{
 };
 pub use property::is_unknown_to_kafka_4_3;
 pub use references::{Providers, ReferenceError, ReferenceSource};
-pub use remote_storage::{RemoteLogConfig, validate_tiering};
+pub use remote_storage::{BACKUP_TOPICS, RemoteLogConfig, validate_tiering};
 pub use resolution::Roles;
 pub use server_config::{ConfigSource, ServerConfig};
 pub use setting_error::SettingError;

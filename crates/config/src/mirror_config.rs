@@ -97,8 +97,6 @@ pub struct MirrorConfig {
     pub throttled_rate: i64,
     /// Whether a partition truncates by itself when the source has lost records.
     pub unclean_leader_election_enable: bool,
-    /// Whether a partition fails at a gap that may hide tombstones, markers or damaged records.
-    pub delete_retention_check_enable: bool,
     /// How often topics, settings, ACLs and quotas are copied.
     pub metadata_refresh_interval: Duration,
     /// How often the offsets of groups are copied.
@@ -118,6 +116,8 @@ pub struct MirrorConfig {
     topics_exclude: NamePatterns,
     groups_exclude: NamePatterns,
     topic_properties_exclude: NamePatterns,
+    delete_retention_check_enable: bool,
+    delete_retention_check_exclude: NamePatterns,
 }
 
 impl MirrorConfig {
@@ -160,6 +160,8 @@ impl MirrorConfig {
                 .flag("mirror.unclean.leader.election.enable", false)?,
             delete_retention_check_enable: rest
                 .flag("mirror.delete.retention.check.enable", true)?,
+            delete_retention_check_exclude: rest
+                .patterns("mirror.delete.retention.check.exclude", "")?,
             metadata_refresh_interval: rest.period(
                 "mirror.metadata.refresh.interval.ms",
                 100,
@@ -243,6 +245,12 @@ impl MirrorConfig {
             .iter()
             .any(|local| name.starts_with(local))
             && !self.topic_properties_exclude.matches(name)
+    }
+
+    /// Whether the partitions of a topic fail at a gap that may hide tombstones, markers or damaged records.
+    #[must_use]
+    pub fn checks_gaps_of(&self, topic: &str) -> bool {
+        self.delete_retention_check_enable && !self.delete_retention_check_exclude.matches(topic)
     }
 
     /// Whether topics apply their own retention instead of the log start offsets of the source.

@@ -14,7 +14,8 @@ use crate::value::Value;
 
 pub(crate) const SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
 pub(crate) const COPY_MAX_AGE: &str = "remote.log.copy.max.age.ms";
-pub(crate) const BACKUP_TOPICS: &str = "remote.log.backup.topics";
+/// The property that selects the compacted topics with a backup.
+pub const BACKUP_TOPICS: &str = "remote.log.backup.topics";
 /// The property with the prefix of the bucket's settings, and its default.
 pub(crate) const BUCKET_PREFIX: (&str, &str) =
     ("remote.log.storage.manager.impl.prefix", "rsm.config.");

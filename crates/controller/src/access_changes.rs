@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dohle_metadata::features;
+use dohle_metadata::{MirrorCopy, features};
 use dohle_model::Uuid;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::create_acls_request::AclCreation;
@@ -15,7 +15,7 @@ use dohle_protocol::messages::{
     CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse,
 };
 use dohle_protocol::records::metadata::{
-    AccessControlEntryRecord, MetadataRecord, RemoveAccessControlEntryRecord,
+    AccessControlEntryRecord, MetadataRecord, MirrorRecord, RemoveAccessControlEntryRecord,
 };
 use dohle_seams::RandomnessExt;
 use dohle_security::{
@@ -35,10 +35,21 @@ fn unusable(code: i8) -> &'static str {
     }
 }
 
-/// Adds ACLs. Those that exist already are reported as created.
+/// Adds ACLs. Those that exist already are reported as created, and are no longer the copies of a mirror.
 pub(crate) fn create_acls(
     context: &Context<'_>,
     request: &CreateAclsRequest,
+) -> Decision<CreateAclsResponse> {
+    let mirrors = context.image.mirrors();
+    let release = |acl: &Acl| mirrors.release_record(&MirrorCopy::Acl(acl.clone()).key());
+    add_acls(context, request, release)
+}
+
+/// Like [`create_acls`]. `release` returns the record that ends a mirror's say about an ACL.
+pub(crate) fn add_acls(
+    context: &Context<'_>,
+    request: &CreateAclsRequest,
+    release: impl Fn(&Acl) -> Option<MirrorRecord>,
 ) -> Decision<CreateAclsResponse> {
     let refused = readable_records::check(context).err();
     let mut records = Vec::<MetadataRecord>::new();
@@ -48,14 +59,23 @@ pub(crate) fn create_acls(
         let acl = acl(creation)?;
         check_host(context, &acl.host)?;
 
-        if context.image.acls().contains(&acl) || new.contains(&acl) {
+        let exists = context.image.acls().contains(&acl);
+        let release = release(&acl);
+        let record_count = usize::from(!exists) + usize::from(release.is_some());
+        if new.contains(&acl) || record_count == 0 {
             return Ok(());
         }
         if let Some(refused) = &refused {
             return Err(refused.clone());
         }
-        if records.len() >= RECORDS_MAX {
+        if records.len() + record_count > RECORDS_MAX {
             return Err(ApiError::new(ErrorCode::PolicyViolation, TOO_MANY_RECORDS));
+        }
+
+        records.extend(release.map(MetadataRecord::from));
+        if exists {
+            new.insert(acl);
+            return Ok(());
         }
 
         let record = AccessControlEntryRecord {

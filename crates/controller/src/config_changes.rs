@@ -362,9 +362,13 @@ fn read_resource(resource_type: i8, name: &str) -> Result<ConfigResource, ApiErr
 }
 
 /// Whether a change is recorded. As in Kafka, broker configuration is recorded even if it is unchanged: this makes
-/// brokers reload the files that it refers to.
+/// brokers reload the files that it refers to. So is a value of a group, which is then no longer the copy of a mirror.
 fn is_recorded(resource: &ConfigResource, before: Option<&String>, after: Option<&String>) -> bool {
-    before != after || matches!(resource, ConfigResource::Broker(_))
+    match resource {
+        ConfigResource::Broker(_) => true,
+        ConfigResource::Group(_) => before.is_some() || after.is_some(),
+        _ => before != after,
+    }
 }
 
 /// Applies the operations one by one, each to the currently stored value.

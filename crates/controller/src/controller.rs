@@ -42,10 +42,10 @@ use crate::sessions::Sessions;
 use crate::unclean_election::ReplicaLogs;
 use crate::update_features::QuorumKind;
 use crate::{
-    access_changes, alter_partition, assign_replicas, bootstrap, config_changes,
+    access_changes, alter_partition, assign_replicas, bootstrap, bucket_guards, config_changes,
     controller_registration, create_partitions, create_topics, credential_changes, delete_topics,
     elect_leaders, heartbeat, leadership, mirrors, partition_reassignments, producer_ids,
-    quota_changes, registration, restore_topic, tiering, update_features,
+    quota_changes, registration, restore_topic, update_features,
 };
 
 /// Settings that do not change while a node leads.
@@ -304,7 +304,9 @@ impl Controller {
         &mut self,
         request: &RenewBucketTokenRequest,
     ) -> RenewBucketTokenResponse {
-        let decision = tiering::renew_bucket_token(self.decided.image(), request);
+        let context = context(&self.settings, &self.config, &self.decided, &self.voters);
+        let decision =
+            bucket_guards::renew_token(&context, &self.settings.config, self.quorum_kind, request);
         self.adopt(decision)
     }
 
@@ -423,7 +425,7 @@ impl Controller {
     pub fn delete_acls(&mut self, request: &DeleteAclsRequest) -> DeleteAclsResponse {
         let context = context(&self.settings, &self.config, &self.decided, &self.voters);
         let decision = access_changes::delete_acls(&context, request);
-        self.adopt(decision)
+        self.adopt(mirrors::release_copies(context.image, decision))
     }
 
     /// Handles AlterUserScramCredentials, version 0. Errors are in the response, per user.

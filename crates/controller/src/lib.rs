@@ -31,6 +31,7 @@ mod alter_partition;
 mod assign_replicas;
 mod balancing;
 mod bootstrap;
+mod bucket_guards;
 mod config_changes;
 mod controller;
 mod controller_registration;

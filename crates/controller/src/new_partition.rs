@@ -1,7 +1,7 @@
 //! A partition to be created: its replicas, and which of them are live.
 
 use dohle_metadata::Image;
-use dohle_model::{BrokerId, DirectoryId, TopicId, Uuid};
+use dohle_model::{BrokerId, DirectoryId, LeaderEpoch, TopicId, Uuid};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::records::metadata::PartitionRecord;
 
@@ -44,12 +44,7 @@ impl NewPartition {
             replicas: ids(&self.replicas),
             isr: ids(&self.isr),
             leader: self.isr[0].0,
-            // Lower epochs belong to the source, even after the stop: a reversal distinguishes the records by that.
-            leader_epoch: context
-                .image
-                .mirrors()
-                .topic(TopicId(topic_id))
-                .map_or(0, |topic| topic.base_epoch.0),
+            leader_epoch: first_leader_epoch(context.image, TopicId(topic_id)).0,
             partition_epoch: 0,
             directories: self
                 .replicas
@@ -59,6 +54,23 @@ impl NewPartition {
             ..Default::default()
         }
     }
+}
+
+/// The leader epoch in which a new partition of this topic begins.
+fn first_leader_epoch(image: &Image, topic_id: TopicId) -> LeaderEpoch {
+    // Lower epochs belong to the source, even after the stop: a reversal distinguishes the records by that.
+    let of_mirror = image
+        .mirrors()
+        .topic(topic_id)
+        .map(|topic| topic.base_epoch);
+
+    // The partition may have existed before, and the bucket may have its records of any earlier epoch.
+    let of_rebuild = image
+        .topic_by_id(topic_id)
+        .and_then(|topic| image.rebuild_after(topic))
+        .map(|rebuild| LeaderEpoch(rebuild.leader_epoch.0 + 1));
+
+    of_mirror.max(of_rebuild).unwrap_or(LeaderEpoch(0))
 }
 
 /// The log directory for a new replica: the broker's only one, or a placeholder that lets the broker choose.

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use dohle_config::property::{Scope, own_setting};
-use dohle_config::{ServerConfig, SettingError, Value};
+use dohle_config::{BACKUP_TOPICS, ServerConfig, SettingError, Value};
 use dohle_metadata::{ConfigResource, Image, features};
 
 /// Why a dynamic setting that Apache Kafka lacks cannot be stored.
@@ -45,7 +45,9 @@ pub fn check_own_setting(
     let Some(property) = own_setting(scope, name) else {
         return Ok(());
     };
-    if !features::has_dohle_state(image) {
+
+    // The selection has to precede the first backup, and has no effect before all nodes know it.
+    if !features::has_dohle_state(image) && property.name != BACKUP_TOPICS {
         return Err(OwnSettingError::Level(property.name));
     }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use dohle_metadata::QuotaEntity;
+use dohle_metadata::{MirrorCopy, QuotaEntity};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::alter_client_quotas_request::OpData;
 use dohle_protocol::messages::alter_client_quotas_response::{EntityData, EntryData};
@@ -143,7 +143,11 @@ pub(crate) fn changes(
             Some(check_limit(entity, key, *value)?)
         };
 
-        if limit != context.image.accounts().quota(entity, key) {
+        // Setting the value of a mirror's copy makes it the client's own, which takes a record.
+        let copy = MirrorCopy::Quota(entity.clone(), key.clone()).key();
+        let takes_over = limit.is_some() && context.image.mirrors().release_record(&copy).is_some();
+
+        if takes_over || limit != context.image.accounts().quota(entity, key) {
             let part = |(entity_type, entity_name)| client_quota_record::EntityData {
                 entity_type,
                 entity_name,

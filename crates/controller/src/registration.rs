@@ -19,7 +19,7 @@ use dohle_protocol::records::metadata::{
 use crate::decision::{ApiError, Context, Decision, Requester};
 use crate::leadership::{broker_leaves, broker_returns_damaged};
 use crate::sessions::Sessions;
-use crate::tiering;
+use crate::{bucket_guards, tiering};
 
 /// The highest of Kafka's codes for security protocols.
 const SECURITY_PROTOCOL_MAX: i16 = 3;
@@ -163,6 +163,9 @@ fn try_register(
         records.extend(leave(context, id));
         sessions.end(id);
     }
+
+    // The note comes first, so that no broker sees its registration without it.
+    records.extend(bucket_guards::registration_record(context.image, request));
 
     let epoch = record.broker_epoch;
     records.extend(broker_registration_records(context.image, record));

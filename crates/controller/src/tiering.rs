@@ -5,20 +5,17 @@
 use std::collections::BTreeMap;
 
 use dohle_config::{TopicConfig, validate_tiering};
-use dohle_metadata::bucket_tokens::{BucketTokens, token_in};
-use dohle_metadata::features::{READABLE_RECORDS, REMOTE_STORAGE, WAY_BACK, has_bucket_guards};
+use dohle_metadata::features::{READABLE_RECORDS, REMOTE_STORAGE, WAY_BACK};
 use dohle_metadata::joining::is_tiered;
 use dohle_metadata::{BrokerImage, FeatureRange, Image, TopicImage};
 use dohle_model::{TopicId, TopicName};
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::{
-    BrokerRegistrationRequest, RenewBucketTokenRequest, RenewBucketTokenResponse,
-};
+use dohle_protocol::messages::BrokerRegistrationRequest;
 use dohle_protocol::records::metadata::MetadataRecord;
 
-use crate::decision::{ApiError, Context, Decision};
+use crate::decision::{ApiError, Context};
 use crate::readable_records::REMEDY;
-use crate::update_features::is_left_by_kafka;
+use crate::update_features::{is_left_by_kafka, unregistered_voter};
 
 /// The level of [`READABLE_RECORDS`] from which a node knows tiered topics.
 const TIERED_TOPICS: i16 = 2;
@@ -108,9 +105,7 @@ fn unready_controller(context: &Context<'_>) -> Option<String> {
         return Some(format!("controller {} {REMEDY}", earlier.id));
     }
 
-    let is_unknown =
-        |id: &&i32| **id != context.config.node_id.0 && context.image.controller(**id).is_none();
-    let voter = context.voters.iter().find(is_unknown)?;
+    let voter = unregistered_voter(context)?;
     Some(format!(
         "controller {voter} has not registered. Start it with this release, or remove it from the quorum."
     ))
@@ -162,37 +157,4 @@ pub(crate) fn deletion_records(
     }
 
     image.remote_deletion_records(&topics, now_ms)
-}
-
-/// Stores the next token of the bucket, unless another broker has just done so.
-pub(crate) fn renew_bucket_token(
-    image: &Image,
-    request: &RenewBucketTokenRequest,
-) -> Decision<RenewBucketTokenResponse> {
-    let refuse = |error: ErrorCode| {
-        Decision::unchanged(RenewBucketTokenResponse {
-            error_code: error.code(),
-        })
-    };
-
-    if !has_bucket_guards(image) {
-        return refuse(ErrorCode::UnsupportedVersion);
-    }
-
-    let tokens = BucketTokens {
-        current: token_in(request.new_token),
-        previous: token_in(request.stored_token),
-    };
-    if tokens.current.is_none() {
-        return refuse(ErrorCode::InvalidRequest);
-    }
-
-    if image.bucket_tokens().current != token_in(request.current_token) {
-        return refuse(ErrorCode::InvalidUpdateVersion);
-    }
-
-    Decision {
-        records: vec![tokens.to_record()],
-        response: RenewBucketTokenResponse::default(),
-    }
 }

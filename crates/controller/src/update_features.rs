@@ -161,6 +161,13 @@ fn level_of_first_release(feature: &str) -> i16 {
         .map_or(0, |(_, level)| *level)
 }
 
+/// A voter that has no registration, and so may run any release.
+pub(crate) fn unregistered_voter(context: &Context<'_>) -> Option<i32> {
+    let is_unregistered =
+        |id: &i32| *id != context.config.node_id.0 && context.image.controller(*id).is_none();
+    context.voters.iter().copied().find(is_unregistered)
+}
+
 /// Refuses a new level while a voter has no registration. Such a voter may run any release, so it cannot be relied on
 /// for more than the cluster has already.
 fn check_voters_are_registered(
@@ -174,9 +181,7 @@ fn check_voters_are_registered(
         return Ok(());
     }
 
-    let is_unregistered =
-        |id: &&i32| **id != context.config.node_id.0 && context.image.controller(**id).is_none();
-    let Some(voter) = context.voters.iter().find(is_unregistered) else {
+    let Some(voter) = unregistered_voter(context) else {
         return Ok(());
     };
 

@@ -53,7 +53,7 @@ pub const TRANSACTION_VERSION: &str = "transaction.version";
 const TRANSACTION_VERSION_2_BY_DEFAULT_FROM: i16 = 24;
 
 /// The feature that lets the metadata have [a record](crate::dohle_state) and settings that Apache Kafka lacks. A new
-/// cluster does not have it, unless it is formatted with it.
+/// cluster does not have it, unless it is formatted with it or has a bucket.
 pub const DOHLE_VERSION: &str = "dohle.version";
 
 /// The level of `dohle.version` from which a cluster can have mirrors and read-only topics.
@@ -129,9 +129,9 @@ pub const READABLE_RECORDS: (&str, FeatureRange) =
     ("dohle.readable.records", FeatureRange { min: 0, max: 2 });
 
 /// Marks the registration of a broker that has a bucket for tiered topics. From level 2 on, it writes its broker epoch
-/// there.
+/// there. From level 3 on, it writes nothing to a new bucket before the controller has decided about its guards.
 pub const REMOTE_STORAGE: (&str, FeatureRange) =
-    ("dohle.remote.storage", FeatureRange { min: 0, max: 2 });
+    ("dohle.remote.storage", FeatureRange { min: 0, max: 3 });
 
 /// Marks the registration of a broker that, as a leader, retains tombstones and transaction markers for followers that
 /// are catching up.

@@ -9,10 +9,10 @@
 
 use std::fmt;
 
-use dohle_model::{BrokerId, LeaderEpoch, TopicId, Uuid};
+use dohle_model::{BrokerId, LeaderEpoch, PartitionIndex, TopicId, Uuid};
 use dohle_protocol::records::metadata::{ConfigRecord, MetadataRecord};
 
-use crate::{ConfigResource, Image, PartitionImage};
+use crate::{ConfigResource, Image, PartitionImage, TopicImage};
 
 /// The resource whose only setting is the founding.
 pub const FOUNDING_RESOURCE: ConfigResource = ConfigResource::Broker(Some(BrokerId(i32::MAX - 1)));
@@ -225,6 +225,15 @@ impl fmt::Display for FoundingState {
 }
 
 impl Image {
+    /// The last rebuild of the quorum, if `topic` is older. The former quorum may then have given the topic partitions
+    /// that this metadata lacks.
+    #[must_use]
+    pub fn rebuild_after(&self, topic: &TopicImage) -> Option<Rebuild> {
+        let rebuild = self.founding()?.rebuild()?;
+        let first = topic.partition(PartitionIndex(0))?;
+        (first.leader_epoch >= rebuild.leader_epoch).then_some(rebuild)
+    }
+
     /// The founding of the quorum. `None` until a controller of this release has been active.
     #[must_use]
     pub fn founding(&self) -> Option<Founding> {

@@ -21,11 +21,15 @@ pub const EPOCH_DISTANCE: i32 = 100_000;
 /// The number of truncations that a partition keeps apart. Earlier ones count as one, so a group that has been idle
 /// since then may read records again.
 const TRUNCATIONS_MAX: usize = 8;
+/// The setting that is stored in a tagged field. Release 0.3.0 would not run a mirror with a setting that it lacks.
+const UNCHECKED_TOPICS: &str = "mirror.delete.retention.check.exclude";
 
 /// Begins the key among a mirror's copies for the name of a moved topic. Release 0.2.0 keeps unknown keys.
 const MOVED_PREFIX: &str = "moved ";
 /// Begins the key for a copy that a deleted mirror of the same source has added.
 const INHERITED_PREFIX: &str = "inherited ";
+/// Begins the key for a former copy that a client has set, too.
+const RELEASED_PREFIX: &str = "released ";
 
 /// The setting that says whether a topic deletes or compacts.
 pub const CLEANUP_POLICY: &str = "cleanup.policy";
@@ -54,9 +58,10 @@ impl MirrorImage {
             name,
             state,
             source_cluster_id,
-            configs,
+            mut configs,
         } = self.clone();
 
+        let unchecked_topics = configs.remove(UNCHECKED_TOPICS);
         let configs = configs
             .into_iter()
             .map(|(name, value)| ConfigEntry { name, value })
@@ -67,6 +72,7 @@ impl MirrorImage {
             state: state.code(),
             source_cluster_id,
             configs,
+            unchecked_topics,
         }
     }
 }
@@ -287,6 +293,21 @@ impl Mirrors {
             .collect()
     }
 
+    /// The offset from which recoveries have given up the records that a partition had in this leader epoch.
+    #[must_use]
+    pub fn truncated_end(
+        &self,
+        partition: (TopicId, PartitionIndex),
+        leader_epoch: LeaderEpoch,
+    ) -> Option<Offset> {
+        self.truncations
+            .get(&partition)?
+            .iter()
+            .filter(|truncation| truncation.leader_epoch > leader_epoch)
+            .map(|truncation| truncation.end)
+            .min()
+    }
+
     /// The keys of the ACLs, quotas and settings that a mirror has added, and so may remove.
     pub fn copies(&self, name: &str) -> impl Iterator<Item = &str> {
         self.copies
@@ -313,6 +334,33 @@ impl Mirrors {
     #[must_use]
     pub fn has_inherited(&self, name: &str, key: &str) -> bool {
         self.has_copied(name, &format!("{INHERITED_PREFIX}{key}"))
+    }
+
+    /// The record by which a copy belongs to the client that has set it. `None` if it is no copy.
+    #[must_use]
+    pub fn release_record(&self, key: &str) -> Option<MirrorRecord> {
+        self.renaming_record(key, &format!("{RELEASED_PREFIX}{key}"))
+    }
+
+    /// The record by which a released copy is noted again when a client removes it, so that the mirror does not add it
+    /// again. `None` if it has never been a copy.
+    #[must_use]
+    pub fn revocation_record(&self, key: &str) -> Option<MirrorRecord> {
+        self.renaming_record(&format!("{RELEASED_PREFIX}{key}"), key)
+    }
+
+    fn renaming_record(&self, from: &str, to: &str) -> Option<MirrorRecord> {
+        let mirror = self.all().find(|it| self.has_copied(&it.name, from))?;
+        let entry = |key: &str, is_removed| CopyEntry {
+            mirror_name: mirror.name.clone(),
+            key: key.to_owned(),
+            is_removed,
+        };
+
+        Some(MirrorRecord {
+            copies: vec![entry(from, true), entry(to, false)],
+            ..Default::default()
+        })
     }
 
     /// The names of the topics that were stopped, and then deleted here. They belong to this cluster.
@@ -405,6 +453,7 @@ impl Mirrors {
             state,
             source_cluster_id,
             configs,
+            unchecked_topics,
         } = entry.clone();
 
         if state == 0 {
@@ -417,7 +466,11 @@ impl Mirrors {
         }
 
         let state = MirrorState::from_code(state)?;
-        let configs = configs.into_iter().map(|it| (it.name, it.value));
+        let waiver = unchecked_topics.map(|value| (UNCHECKED_TOPICS.to_owned(), value));
+        let configs = configs
+            .into_iter()
+            .map(|it| (it.name, it.value))
+            .chain(waiver);
 
         if !self.copies.contains_key(&name) {
             self.copies
@@ -478,10 +531,12 @@ impl Mirrors {
         truncations.push(Truncation {
             end: Offset(entry.end_offset),
             at_ms,
+            leader_epoch: LeaderEpoch(entry.leader_epoch),
         });
 
         if truncations.len() > TRUNCATIONS_MAX {
-            truncations[0].at_ms = truncations.remove(1).at_ms;
+            let first = truncations.remove(0);
+            truncations[0].end = first.end;
         }
 
         self.truncations.insert_mut(key, truncations);
@@ -528,13 +583,14 @@ pub fn inherited_record(mirror: &str, key: &str) -> MirrorRecord {
 pub fn truncation_record(
     id: TopicId,
     index: PartitionIndex,
-    Truncation { end, at_ms }: Truncation,
+    truncation: Truncation,
 ) -> MirrorRecord {
     let entry = TruncationEntry {
         topic_id: id.0,
         partition_index: index.0,
-        end_offset: end.0,
-        at_ms,
+        end_offset: truncation.end.0,
+        at_ms: truncation.at_ms,
+        leader_epoch: truncation.leader_epoch.0,
     };
 
     MirrorRecord {

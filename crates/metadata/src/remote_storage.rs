@@ -1,6 +1,7 @@
-//! What the metadata says about the bucket: which folder belongs to the cluster, and which topics may be deleted there.
+//! What the metadata says about the bucket: whether it is new, which folder belongs to the cluster, and which topics
+//! may be deleted there.
 //!
-//! Like the founding, both are settings of a broker id that no node has, so that earlier releases replicate them.
+//! Like the founding, these are settings of a broker id that no node has, so that earlier releases replicate them.
 //!
 //! The absence of a topic proves nothing, because metadata may be stale or rebuilt. So each deletion is noted, under
 //! the name `<kind><time>.<topic id>`. The oldest notes of each kind thus come first, and pruning reads no others.
@@ -8,7 +9,7 @@
 use dohle_model::{BrokerId, TopicId};
 use dohle_protocol::records::metadata::{ConfigRecord, MetadataRecord};
 
-use crate::features::REMOTE_STORAGE;
+use crate::features::{REMOTE_STORAGE, has_bucket_guards};
 use crate::joining::is_tiered;
 use crate::{ConfigResource, Image, TopicImage};
 
@@ -16,6 +17,7 @@ use crate::{ConfigResource, Image, TopicImage};
 pub const REMOTE_STORAGE_RESOURCE: ConfigResource =
     ConfigResource::Broker(Some(BrokerId(i32::MAX - 2)));
 const CLAIM: &str = "bucket.claim";
+const NEW_BUCKET: &str = "bucket.new";
 const DELETED: &str = "deleted.";
 const DELETED_UNTIERED: &str = "deleted.local.";
 const DELETED_TIERED: &str = "deleted.tiered.";
@@ -65,6 +67,12 @@ impl BucketClaim {
     }
 }
 
+/// The record that notes whether the cluster's bucket is one to which no broker has written yet.
+#[must_use]
+pub fn new_bucket_record(is_new: bool) -> MetadataRecord {
+    record(NEW_BUCKET.to_owned(), Some(is_new.to_string()))
+}
+
 fn record(name: String, value: Option<String>) -> MetadataRecord {
     let (resource_type, resource_name) = REMOTE_STORAGE_RESOURCE.type_and_name();
     ConfigRecord {
@@ -112,6 +120,28 @@ impl Image {
             generation: 0,
             is_read_only: false,
         })
+    }
+
+    /// Whether the cluster may have written to a bucket: a broker has one, or a restore has claimed one.
+    #[must_use]
+    pub fn has_had_bucket(&self) -> bool {
+        self.stored_claim().is_some()
+            || self
+                .brokers()
+                .any(|broker| broker.features.contains_key(REMOTE_STORAGE.0))
+    }
+
+    /// What [`new_bucket_record`] has noted last.
+    #[must_use]
+    pub fn is_bucket_new(&self) -> Option<bool> {
+        self.bucket_setting(NEW_BUCKET)
+            .map(|is_new| is_new == "true")
+    }
+
+    /// Whether the bucket is new, and the brokers must not write there before `dohle.version` has been raised.
+    #[must_use]
+    pub fn awaits_bucket_guards(&self) -> bool {
+        self.is_bucket_new() == Some(true) && !has_bucket_guards(self)
     }
 
     /// The active broker with a bucket and the lowest id, which does the work that belongs to no partition.
@@ -171,7 +201,11 @@ impl Image {
             .configs
             .get(&REMOTE_STORAGE_RESOURCE)
             .map_or(0, rpds::RedBlackTreeMapSync::size);
-        let kept = settings - usize::from(self.stored_claim().is_some()) - kinds[0].1 - kinds[1].1;
+        let other_settings = [CLAIM, NEW_BUCKET]
+            .into_iter()
+            .filter_map(|name| self.bucket_setting(name))
+            .count();
+        let kept = settings - other_settings - kinds[0].1 - kinds[1].1;
         let mut excess = (kept + topics.len()).saturating_sub(DELETIONS_MAX);
         let mut records = Vec::new();
         for (kind, expired) in kinds {
@@ -199,7 +233,11 @@ impl Image {
     }
 
     fn stored_claim(&self) -> Option<&String> {
-        self.configs.get(&REMOTE_STORAGE_RESOURCE)?.get(CLAIM)
+        self.bucket_setting(CLAIM)
+    }
+
+    fn bucket_setting(&self, name: &str) -> Option<&String> {
+        self.configs.get(&REMOTE_STORAGE_RESOURCE)?.get(name)
     }
 
     /// The names of the notes that begin with `kind`, in order.

@@ -5,8 +5,10 @@
 
 mod assigning;
 mod checks;
+mod gaps;
 mod lane;
 mod progress;
+mod response;
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,13 +1,16 @@
 //! The values in the requests and in the metadata record of mirrors. The code 0 stands for none.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use dohle_model::{Offset, PartitionIndex, TopicId};
+use dohle_model::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 
 use crate::ErrorCode;
 
 /// The reason in SyncMirror for a group that keeps offsets which it has committed here, beyond those of the source.
 pub const AHEAD_OF_SOURCE: ErrorCode = ErrorCode::OffsetOutOfRange;
+/// How long a source may be silent. After that, its last end offset says nothing about the lag.
+pub const CONTACT_AGE_MAX: Duration = Duration::from_secs(30);
 /// Stands for an offset in CheckMirror that the source has not reported.
 pub const UNKNOWN_OFFSET: i64 = -2;
 
@@ -34,6 +37,8 @@ pub struct Truncation {
     pub end: Offset,
     /// When it happened, in milliseconds since 1970.
     pub at_ms: i64,
+    /// The epoch of the leader that has truncated its log. It is -1 if release 0.3.0 or an earlier one has noted that.
+    pub leader_epoch: LeaderEpoch,
 }
 
 impl Truncation {

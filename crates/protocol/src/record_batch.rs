@@ -249,11 +249,15 @@ pub fn crc_is_right(batch: &[u8]) -> bool {
 
 /// Computes the CRC-32C of everything after the CRC field of a whole batch.
 fn crc_of(batch: &[u8]) -> u32 {
+    crc32c(&batch[ATTRIBUTES_POSITION..])
+}
+
+/// Computes the CRC-32C of any bytes.
+#[inline]
+#[must_use]
+pub fn crc32c(bytes: &[u8]) -> u32 {
     // The result always fits in 32 bits.
-    crc_fast::checksum(
-        crc_fast::CrcAlgorithm::Crc32Iscsi,
-        &batch[ATTRIBUTES_POSITION..],
-    ) as u32
+    crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, bytes) as u32
 }
 
 /// Copies the batch, sets the timestamp of all records to the broker's time (`LogAppendTime`), and updates the CRC.

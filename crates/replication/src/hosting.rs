@@ -238,6 +238,8 @@ impl ReplicaManager {
 
             let tries_again = self.hosting().state.lock().unopened.remove(&id);
             let Some(topic) = topic else { continue };
+            // A partition that is added to such a topic may have existed before, and have records in the bucket.
+            let may_have_past = known.is_some() && delta.to.rebuild_after(topic).is_some();
             let partitions: Vec<_> = if tries_again {
                 topic.partitions().collect()
             } else {
@@ -267,7 +269,7 @@ impl ReplicaManager {
                 let affected = AffectedPartition {
                     topic_partition,
                     is_new: !known.is_some_and(is_placed),
-                    created_in: known.is_none().then_some(id),
+                    created_in: (known.is_none() && !may_have_past).then_some(id),
                     leaving: None,
                 };
 

@@ -139,11 +139,8 @@ impl BucketWatch {
     fn renewal_problem(&self) -> Option<TieringError> {
         let has_lasted = self.started.elapsed() >= self.renewal_wait_max() + EPOCH_DELAY_MAX;
         has_lasted.then(|| {
-            self.services
-                .renewal_problem
-                .lock()
-                .clone()
-                .unwrap_or(TieringError::NotReady)
+            let failures = self.services.renewal_failures.lock().clone();
+            failures.map_or(TieringError::NotReady, |failures| failures.last)
         })
     }
 
@@ -154,6 +151,11 @@ impl BucketWatch {
         store.owner().await?;
         if store.claim().is_read_only {
             return Ok(());
+        }
+
+        // Nothing else is written before the check below has passed.
+        if services.image.load().awaits_bucket_guards() {
+            return Err(TieringError::NotReady);
         }
 
         let bucket = store.writable().await?;

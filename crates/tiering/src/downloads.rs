@@ -196,17 +196,12 @@ impl TieredReplica {
             &result,
         );
 
-        match result {
-            Ok(()) => {
-                let mut damage = self.damage.lock();
-                damage.take_if(|(damaged_end, _)| *damaged_end == end);
-            }
-            Err(error) => {
-                if error.is_damage() {
-                    *self.damage.lock() = Some((end, error.clone()));
-                }
-                self.warn(error, "cannot read from remote storage");
-            }
+        self.download_failure
+            .lock()
+            .note(end, result, Instant::now());
+
+        if let Err(error) = result {
+            self.warn(error, "cannot read from remote storage");
         }
     }
 

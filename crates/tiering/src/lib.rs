@@ -34,6 +34,7 @@
 pub mod backup;
 mod bucket_watch;
 mod cache;
+mod download_failure;
 mod downloads;
 pub mod encoding;
 mod error;

@@ -9,12 +9,13 @@ use arc_swap::ArcSwap;
 use dohle_bucket::Bucket;
 use dohle_config::ServerConfig;
 use dohle_metadata::Image;
+use dohle_metadata::features::has_bucket_guards;
 use dohle_model::{BrokerEpoch, Offset, PartitionIndex, TopicId, TopicName};
 use dohle_replication::{Partition, PartitionKey, ReplicaManager};
 use dohle_seams::Environment;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::bucket_watch::BucketWatch;
 use crate::error::TieringError;
@@ -26,7 +27,7 @@ use crate::tails::collecting::keep_collecting;
 use crate::tails::gathering::keep_gathering;
 use crate::tails::uploading::keep_uploading;
 use crate::task::{Progress, ReplicaTask, wants_uploads};
-use crate::token::{TokenController, keep_renewing};
+use crate::token::{RenewalFailures, TokenController, keep_renewing};
 
 /// How often downloaded records make room.
 const TIDY_INTERVAL: Duration = Duration::from_millis(500);
@@ -200,7 +201,7 @@ impl RemoteLogManager {
             topic_counts: Arc::clone(topic_counts),
             changed: Notify::new(),
             progress: Mutex::default(),
-            damage: Mutex::default(),
+            download_failure: Mutex::default(),
         });
 
         partition
@@ -245,8 +246,14 @@ impl RemoteLogManager {
             }
         });
 
+        let image = self.services.image.load();
+        let renewal_failures = self.services.renewal_failures.lock();
+        let token_problem = renewal_failures.as_ref().and_then(RenewalFailures::lasting);
+
         let tails = self.services.tails.lock();
         BucketStatus {
+            is_unguarded: !has_bucket_guards(&image) && !image.awaits_bucket_guards(),
+            token_problem: token_problem.map(TieringError::to_string),
             tail_upload_problem: tails.upload_problem.as_ref().map(TieringError::to_string),
             tail_deletion_problem: tails.deletion_problem.as_ref().map(TieringError::to_string),
             location: self.bucket.to_string(),
@@ -261,10 +268,16 @@ impl RemoteLogManager {
         }
     }
 
-    /// Whether a topic is compacted, and a restore would lack its records.
+    /// Whether a compacted topic has a backup. `None` for all other topics, and for internal ones.
     #[must_use]
-    pub fn lacks_backup(&self, image: &Image, topic: &TopicName) -> bool {
-        self.services.has_backup(image, topic) == Some(false)
+    pub fn has_backup(&self, image: &Image, topic: &TopicName) -> Option<bool> {
+        self.services.has_backup(image, topic)
+    }
+
+    /// Whether `remote.log.backup.topics` matches a topic, at any level of `dohle.version`.
+    #[must_use]
+    pub fn selects_for_backup(&self, topic: &TopicName) -> bool {
+        self.services.selects(topic)
     }
 
     /// The time by which a topic must have been deleted for its objects to go now, in milliseconds since 1970.
@@ -412,10 +425,10 @@ impl TieredReplica {
 
         let is_readable =
             |end: Offset| reader.has_remote_records() && end > reader.log_start_offset();
-        let damage = self
-            .damage
+        let failed_download = self
+            .download_failure
             .lock()
-            .clone()
+            .lasting(Instant::now())
             .filter(|(end, _)| is_readable(*end))
             .map(|(_, error)| error);
         let gap = remote
@@ -424,7 +437,7 @@ impl TieredReplica {
             .filter(|gap| is_readable(gap.end));
         let mut problem = gap
             .map(|gap| TieringError::Gap(gap.start, gap.end.plus(-1)))
-            .or(damage);
+            .or(failed_download);
 
         let config = partition.config();
         let is_forgotten = !config.remote_storage_enable
@@ -437,9 +450,11 @@ impl TieredReplica {
         let (delete_lag_segments, delete_lag_bytes) =
             progress.map_or((0, 0), |progress| progress.delete_lag);
 
-        let now_ms = self.services.environment.clock.now_ms();
+        let now_ms = self.services.uptime_ms();
+        let is_waiting = partition.restoring_epoch().is_some();
         Some(PartitionStatus {
-            is_leader: epoch.or_else(|| partition.restoring_epoch()).is_some(),
+            is_leader: epoch.is_some() || is_waiting,
+            is_waiting,
             wants_uploads: (wants_uploads(&config) || is_backed_up) && !self.services.only_reads(),
             is_backed_up,
             has_age_limit: is_backed_up || !config.delays_remote_copy(),

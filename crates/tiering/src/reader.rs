@@ -216,7 +216,13 @@ impl RemoteLog for RemoteReader {
     }
 
     fn compactable_end(&self) -> Option<Offset> {
-        self.0.progress.lock().compactable_end
+        let services = &self.0.services;
+        let log_end = self.0.partition.upgrade()?.reader().log_end_offset();
+        let age_max = services.copy_max_age_or_default();
+        self.0
+            .progress
+            .lock()
+            .compactable_end(log_end, services.uptime_ms(), age_max)
     }
 
     fn discard(&self, chunk: &Arc<Chunk>) {

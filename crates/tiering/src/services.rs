@@ -8,7 +8,7 @@ use arc_swap::ArcSwap;
 use dohle_config::{NamePatterns, RemoteLogConfig, ServerConfig, TopicConfig};
 use dohle_metadata::Image;
 use dohle_metadata::features::has_bucket_guards;
-use dohle_model::{BrokerId, Offset, TopicName};
+use dohle_model::{BrokerId, TopicName};
 use dohle_replication::{Partition, PartitionKey, RateLimit, ReplicaManager};
 use dohle_seams::Environment;
 use dohle_seams::workers::rescuable;
@@ -17,6 +17,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
+use crate::download_failure::DownloadFailure;
 use crate::downloads::Downloads;
 use crate::error::TieringError;
 use crate::manager::RemoteLogManagerOptions;
@@ -26,12 +27,14 @@ use crate::store::{RemotePartition, Store};
 use crate::tails::collecting::TailObjects;
 use crate::tails::gathering::TailRequests;
 use crate::task::Progress;
-use crate::token::TokenController;
+use crate::token::{RenewalFailures, TokenController};
 
 /// The number of segments that are uploaded at a time, as by Kafka's default. It also limits deletions and listings.
 const OPERATIONS_MAX: usize = 10;
 /// The memory that changing a manifest of 30,000 segments takes.
 const MANIFEST_BYTES: usize = 4 << 20;
+/// The default of `remote.log.copy.max.age.ms`.
+const USUAL_AGE_MAX: Duration = Duration::from_mins(15);
 /// The shortest time between two warnings. An outage fails every partition again and again.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -72,8 +75,7 @@ pub(crate) struct Services {
     pub(crate) controller: Arc<dyn TokenController>,
     /// The metadata that the broker has published last.
     pub(crate) image: Arc<ArcSwap<Image>>,
-    /// Why the last attempt of this broker to renew the token has failed.
-    pub(crate) renewal_problem: Mutex<Option<TieringError>>,
+    pub(crate) renewal_failures: Mutex<Option<RenewalFailures>>,
     pub(crate) downloads: Downloads,
     pub(crate) upload_memory: TransferMemory,
     pub(crate) upload_quota: Quota,
@@ -86,6 +88,7 @@ pub(crate) struct Services {
     selection: Mutex<BackupSelection>,
     pub(crate) totals: RemoteCounts,
     warned: Mutex<Option<Instant>>,
+    started: Instant,
     /// The running tasks, or `None` once the broker stops.
     pub(crate) tasks: Mutex<Option<JoinSet<()>>>,
 }
@@ -108,7 +111,7 @@ impl Services {
             look_again: Notify::new(),
             controller: Arc::clone(&options.controller),
             image: Arc::clone(&options.image),
-            renewal_problem: Mutex::new(None),
+            renewal_failures: Mutex::new(None),
             store: OnceLock::new(),
             is_checked: AtomicBool::new(false),
             upload_memory: TransferMemory::new(budget.map(|it| it.remote_uploads_bytes)),
@@ -124,12 +127,23 @@ impl Services {
             }),
             totals: RemoteCounts::default(),
             warned: Mutex::new(None),
+            started: Instant::now(),
             tasks: Mutex::new(Some(JoinSet::new())),
         }
     }
 
     pub(crate) fn config(&self) -> RemoteLogConfig {
         self.effective.load().remote_log()
+    }
+
+    /// `remote.log.copy.max.age.ms`, or its default if there is no limit.
+    pub(crate) fn copy_max_age_or_default(&self) -> Duration {
+        self.config().copy_max_age.unwrap_or(USUAL_AGE_MAX)
+    }
+
+    /// The milliseconds since this broker's start. Records age by this time, so that setting the clock changes nothing.
+    pub(crate) fn uptime_ms(&self) -> i64 {
+        i64::try_from(self.started.elapsed().as_millis()).unwrap_or(i64::MAX)
     }
 
     /// Whether all nodes obey the token and the grace period, and know tails and the backups of compacted topics.
@@ -139,10 +153,11 @@ impl Services {
 
     /// Whether a topic is to have a backup if it is compacted.
     pub(crate) fn backs_up(&self, topic: &TopicName) -> bool {
-        if !self.guards_bucket() {
-            return false;
-        }
+        self.guards_bucket() && self.selects(topic)
+    }
 
+    /// Whether `remote.log.backup.topics` matches a topic.
+    pub(crate) fn selects(&self, topic: &TopicName) -> bool {
         let config = self.effective.load_full();
         let mut selection = self.selection.lock();
         if !Arc::ptr_eq(&selection.config, &config) {
@@ -233,8 +248,7 @@ pub(crate) struct TieredReplica {
     /// Wakes the task, because the role or the settings may have changed.
     pub(crate) changed: Notify,
     pub(crate) progress: Mutex<Progress>,
-    /// The last object that a reader has found damaged or missing, with the offset after its records.
-    pub(crate) damage: Mutex<Option<(Offset, TieringError)>>,
+    pub(crate) download_failure: Mutex<DownloadFailure>,
 }
 
 impl TieredReplica {

@@ -18,6 +18,10 @@ pub struct BucketStatus {
     pub location: String,
     /// Whether the cluster is the rehearsal of a restore.
     pub is_read_only: bool,
+    /// Whether `dohle.version` is too low for the guards of the bucket, and only an operator can raise it.
+    pub is_unguarded: bool,
+    /// Why the renewals of the token keep failing.
+    pub token_problem: Option<String>,
     /// Why the broker cannot use the bucket, as of the last look. That is at most a round of the uploads ago.
     pub problem: Option<String>,
     /// Why another broker seems to use another bucket.
@@ -56,6 +60,8 @@ pub struct PartitionStatus {
     pub partition: Arc<Partition>,
     /// Whether the replica leads, or waits for the bucket to do so.
     pub is_leader: bool,
+    /// Whether the replica waits for the bucket before it leads, so that the partition is offline.
+    pub is_waiting: bool,
     /// Whether the topic's settings and the cluster's rights ask for uploads.
     pub wants_uploads: bool,
     /// Whether the topic is compacted, and has a backup.
@@ -72,7 +78,7 @@ pub struct PartitionStatus {
     pub delete_lag_segments: usize,
     /// The size of the segments that wait for their deletion, as far as it is known.
     pub delete_lag_bytes: u64,
-    /// Why uploads or deletions fail, or which object a reader has found missing or damaged.
+    /// Why uploads, listings, deletions or downloads fail.
     pub problem: Option<String>,
 }
 

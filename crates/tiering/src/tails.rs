@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_log::batch_headers;
+use dohle_metadata::Image;
 use dohle_model::{LeaderEpoch, Offset};
 use dohle_replication::PartitionKey;
 
@@ -78,6 +79,29 @@ impl LogEnd {
 }
 
 impl Tail {
+    /// The tail without the records that an operator has given up since, by the recovery or the reversal of a mirror.
+    /// `None` if no record remains. Any other truncation may be a loss that the tail can make good.
+    #[must_use]
+    pub fn without_given_up(self, image: &Image) -> Option<Self> {
+        let cut = image
+            .mirrors()
+            .truncated_end(self.partition, self.leader_epoch);
+        let Some(end) = cut.filter(|end| *end < self.offsets.end) else {
+            return Some(self);
+        };
+
+        let offsets = self.offsets.start..end;
+        let batches = batches_in(&self.batches, &offsets);
+
+        (!offsets.is_empty()).then(|| Self {
+            offsets,
+            last_stable_offset: self.last_stable_offset.min(end),
+            size_bytes: batches.len() as u64,
+            batches,
+            ..self
+        })
+    }
+
     /// Whether the tail continues a log. Two logs with the same epoch at one offset are equal up to there (KIP-101).
     fn continues(&self, end: LogEnd) -> bool {
         self.offsets.contains(&end.offset)

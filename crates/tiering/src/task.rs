@@ -61,7 +61,13 @@ impl ReplicaTask {
         while !self.partition.is_closed() {
             let before = self.wake_conditions();
             // Boxed, so that a task that waits is small.
-            let result = Box::pin(self.round(&mut leadership, &mut restoring)).await;
+            let round = Box::pin(self.round(&mut leadership, &mut restoring));
+            let result = tokio::select! {
+                biased;
+                // The limit of that wait must not depend on a request of the former role.
+                () = self.next_wait_for_bucket() => continue,
+                result = round => result,
+            };
             if self.wake_conditions() != before {
                 continue;
             }
@@ -91,6 +97,19 @@ impl ReplicaTask {
                     .is_ok()
                 && self.wake_conditions() == before
             {}
+        }
+    }
+
+    /// Resolves once the replica has been elected again, and waits for the bucket.
+    async fn next_wait_for_bucket(&self) {
+        let former = self.partition.restoring_epoch();
+        loop {
+            self.replica.changed.notified().await;
+
+            let current = self.partition.restoring_epoch();
+            if current.is_some() && current != former {
+                return;
+            }
         }
     }
 

@@ -32,6 +32,10 @@ const TOKEN: &str = "token";
 const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(20);
 /// After a claim, all leaders take over their manifests within this many of their longest delays between attempts.
 const DISTRUST_DELAYS: u32 = 20;
+/// The number of failed renewals in a row that make a finding. Two brokers may well try at once.
+const LASTING_FAILURES: u32 = 3;
+/// The delay between the attempts to get the first token of a new bucket, for which all writes wait.
+const FIRST_TOKEN_DELAY: Duration = Duration::from_millis(500);
 /// How long a token that another broker has written may take to reach this one's metadata.
 const METADATA_DELAY_MAX: Duration = Duration::from_secs(2);
 
@@ -42,6 +46,21 @@ pub trait TokenController: Send + Sync + std::fmt::Debug {
     /// # Errors
     /// Why the controller has not committed it, or may not have, in words for an operator.
     fn renew(&self, request: RenewBucketTokenRequest) -> BoxFuture<'_, Result<(), String>>;
+}
+
+/// The last attempts of this broker to renew the token, all of which have failed.
+#[derive(Clone, Debug)]
+pub(crate) struct RenewalFailures {
+    count: u32,
+    pub(crate) last: TieringError,
+}
+
+impl RenewalFailures {
+    /// The error of the bucket, if that has lasted. The controller's errors and a foreign token have other findings.
+    pub(crate) fn lasting(&self) -> Option<&TieringError> {
+        let is_of_bucket = matches!(self.last, TieringError::Bucket(_));
+        (is_of_bucket && self.count >= LASTING_FAILURES).then_some(&self.last)
+    }
 }
 
 /// What a broker knows of its cluster's tokens.
@@ -335,7 +354,8 @@ pub(crate) async fn keep_renewing(services: Arc<Services>) {
     let mut is_first = true;
     loop {
         let interval = renewal_interval(&services);
-        let store = if services.guards_bucket() {
+        let is_new_bucket = services.image.load().awaits_bucket_guards();
+        let store = if is_new_bucket || services.guards_bucket() {
             services.store.get()
         } else {
             None
@@ -346,25 +366,41 @@ pub(crate) async fn keep_renewing(services: Arc<Services>) {
             continue;
         };
 
+        let failures = services.renewal_failures.lock().clone();
+        let has_bucket_failed = failures
+            .as_ref()
+            .is_some_and(|failures| matches!(failures.last, TieringError::Bucket(_)));
+        let spread = jitter(interval / 4, &*services.environment.randomness);
         let delay = match std::mem::take(&mut is_first) {
-            true if known.is_inherited() => 2 * interval,
-            true => Duration::ZERO,
-            false => interval,
+            true if known.is_inherited() => 2 * interval + spread,
+            true if is_new_bucket => Duration::ZERO,
+            true => spread,
+            false if has_bucket_failed => interval / 4 + spread,
+            false if is_new_bucket => FIRST_TOKEN_DELAY,
+            false => interval + spread,
         };
-        let delay = delay + jitter(interval / 4, &*services.environment.randomness);
+
         let is_renewed = timeout(delay, known.newest.subscribe().changed())
             .await
             .is_ok();
-        if is_renewed {
-            continue;
+        let renewed = if is_renewed {
+            Ok(())
+        } else {
+            services.renew_token(store, known, false).await
+        };
+
+        let count = failures.map_or(1, |failures| failures.count.saturating_add(1));
+        let failures = renewed.err().map(|last| RenewalFailures { count, last });
+        match &failures {
+            Some(failures) if count == LASTING_FAILURES && failures.lasting().is_some() => {
+                tracing::warn!(error = %failures.last, "cannot renew the token of the bucket; retrying");
+            }
+            Some(failures) => {
+                tracing::debug!(error = %failures.last, "cannot renew the token of the bucket");
+            }
+            None => {}
         }
 
-        // The look at the bucket reports what lasts, and two brokers may well try at once.
-        let renewed = services.renew_token(store, known, false).await;
-        if let Err(error) = &renewed {
-            tracing::debug!(%error, "cannot renew the token of the bucket");
-        }
-
-        *services.renewal_problem.lock() = renewed.err();
+        *services.renewal_failures.lock() = failures;
     }
 }

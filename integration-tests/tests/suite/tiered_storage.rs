@@ -40,7 +40,7 @@ const TOPIC_SETTINGS: [(&str, &str); 3] = [
 ];
 
 pub(crate) fn trials() -> Vec<Trial> {
-    let trial = |(name, kind, has_guards): (&str, StoreKind, bool)| {
+    let trial = |(name, kind): (&str, StoreKind)| {
         let test = move |tools: &KafkaTools| {
             let store = store::start(kind)?;
             let nodes = sample_cluster()?
@@ -54,7 +54,7 @@ pub(crate) fn trials() -> Vec<Trial> {
                 tools,
             };
 
-            site.play(has_guards)
+            site.play()
                 .with_context(|| format!("the logs end with:\n{}", site.nodes.last_words()))
         };
 
@@ -65,9 +65,9 @@ pub(crate) fn trials() -> Vec<Trial> {
     };
 
     let stores = [
-        ("seaweedfs", StoreKind::SeaweedFs, false),
-        ("minio", StoreKind::Minio, true),
-        ("azurite", StoreKind::Azurite, true),
+        ("seaweedfs", StoreKind::SeaweedFs),
+        ("minio", StoreKind::Minio),
+        ("azurite", StoreKind::Azurite),
     ];
     stores.map(trial).into()
 }
@@ -80,26 +80,11 @@ struct Site<'a> {
 }
 
 impl Site<'_> {
-    fn play(&mut self, has_guards: bool) -> Result<()> {
+    fn play(&mut self) -> Result<()> {
         let observer = Observer::new(&self.bootstrap)?;
         wait_for("three brokers", PATIENCE, || {
             observer.brokers().ok().filter(|count| *count == 3)
         })?;
-
-        if has_guards {
-            let raise = [
-                "kafka-features",
-                "--bootstrap-server",
-                &self.bootstrap,
-                "upgrade",
-                "--feature",
-                "dohle.version=3",
-            ];
-
-            wait_for("all nodes to support the guards", PATIENCE, || {
-                dohle(&raise).ok().filter(|it| it.status.success())
-            })?;
-        }
 
         observer.await_tiering()?;
         observer.create_topic(TOPIC, PARTITIONS, &TOPIC_SETTINGS)?;

@@ -91,14 +91,32 @@ pub(crate) async fn handle(
                 .topics()
                 .map(|topic| &topic.name)
                 .filter(|name| is_wanted(name.as_str()));
-            let lacking = topics
-                .filter(|name| manager.lacks_backup(&image, name) && is_visible(name.as_str()));
-            response.topics_without_backup =
-                lacking.take(ENTRIES_MAX).map(ToString::to_string).collect();
+            for name in topics {
+                let Some(has_backup) = manager.has_backup(&image, name) else {
+                    continue;
+                };
+                if !is_visible(name.as_str()) {
+                    continue;
+                }
+
+                if !has_backup {
+                    response.topics_without_backup.push(name.to_string());
+                }
+                if manager.selects_for_backup(name) {
+                    response.selected_topics.push(name.to_string());
+                }
+            }
+
+            response.topics_without_backup.truncate(ENTRIES_MAX);
+            response.selected_topics.truncate(ENTRIES_MAX);
         }
 
         // Healthy entries are the first to be left out.
-        entries.sort_by_key(|entry| entry.problem.is_none() && entry.overdue_partitions == 0);
+        entries.sort_by_key(|entry| {
+            entry.problem.is_none()
+                && entry.overdue_partitions == 0
+                && entry.waiting_partitions.is_empty()
+        });
         response.omitted_entries =
             i32::try_from(entries.len().saturating_sub(ENTRIES_MAX)).unwrap_or(i32::MAX);
         entries.truncate(ENTRIES_MAX);
@@ -114,6 +132,7 @@ pub(crate) async fn handle(
                 &mut response.backup_problem,
                 &mut response.deletion_problem,
                 &mut response.mismatch,
+                &mut response.token_problem,
             ];
 
             for problem in of_entries.chain(of_bucket).flatten() {
@@ -150,6 +169,8 @@ fn bucket(broker: &BrokerState, copy_max_age: Option<Duration>) -> DescribeRemot
             .clone()
             .or(bucket.tail_deletion_problem),
         mismatch: bucket.mismatch,
+        is_unguarded: bucket.is_unguarded,
+        token_problem: bucket.token_problem,
         copy_max_age_ms: copy_max_age.map_or(-1, milliseconds_field),
         ..Default::default()
     }
@@ -228,6 +249,11 @@ fn entry(
             .and_then(|it| it.remote.as_ref())
             .map_or(-1, |remote| remote.offsets.end.0),
         problem: replicas.iter().find_map(|status| status.problem.clone()),
+        waiting_partitions: replicas
+            .iter()
+            .filter(|status| status.is_waiting)
+            .map(|status| status.partition.index().0)
+            .collect(),
     }
 }
 

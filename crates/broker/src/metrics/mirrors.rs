@@ -6,12 +6,9 @@ use dohle_protocol::messages::DescribeMirrorsResponse;
 use dohle_protocol::messages::describe_mirrors_response::{
     DescribedMirror, DescribedPartition, DescribedTopic,
 };
-use dohle_protocol::mirrors::{MirrorSeverity, MirrorState};
+use dohle_protocol::mirrors::{CONTACT_AGE_MAX, MirrorSeverity, MirrorState};
 
 use super::*;
-
-/// After a longer silence of the source, its last end offset says nothing about the lag.
-const CONTACT_AGE_MAX_MS: i64 = 30_000;
 
 /// Adds the metrics of mirrors, or nothing in a cluster without mirrors.
 pub(super) fn mirrors(values: &mut Values, described: &DescribeMirrorsResponse) {
@@ -72,7 +69,7 @@ fn of_leader(values: &mut Values, topics: &[DescribedTopic]) {
 fn lag_records(partition: &DescribedPartition) -> Option<f64> {
     let is_known = partition.failure_cause == 0
         && partition.problem.is_none()
-        && (0..=CONTACT_AGE_MAX_MS).contains(&partition.contact_age_ms)
+        && time(partition.contact_age_ms).is_some_and(|age| age <= CONTACT_AGE_MAX)
         && partition.source_end.min(partition.mirrored_end) >= 0;
 
     is_known.then(|| {

@@ -264,12 +264,12 @@ pub(super) fn directories(values: &mut Values, replicas: &ReplicaManager) {
         replicas.clock_lag().map_or(0, |lag| lag.as_secs()),
     );
 
-    let failed = replicas
+    let offline = replicas
         .partitions()
         .iter()
-        .filter(|partition| partition.directory().failure().is_some())
+        .filter(|it| it.directory().failure().is_some() || it.restoring_epoch().is_some())
         .count();
-    values.set(&OFFLINE_REPLICAS, failed);
+    values.set(&OFFLINE_REPLICAS, offline);
 }
 
 pub(super) fn compaction(values: &mut Values, replicas: &ReplicaManager) {

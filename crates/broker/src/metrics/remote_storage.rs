@@ -25,6 +25,7 @@ pub(crate) struct RemoteSum {
     /// The highest age that is known.
     pub(crate) pending_age: Option<Duration>,
     failing: i32,
+    waiting: i32,
     /// As in Kafka, these two leave out the active segments.
     copy_lag_bytes: u64,
     copy_lag_segments: u64,
@@ -41,6 +42,7 @@ impl RemoteSum {
         }
 
         self.leaders += 1;
+        self.waiting += i32::from(status.is_waiting);
         self.unknown += i32::from(
             status.remote.is_none() || (status.wants_uploads && status.pending_age.is_none()),
         );
@@ -74,6 +76,7 @@ impl RemoteSum {
 pub(crate) fn uses_bucket(status: &PartitionStatus) -> bool {
     status.partition.config().remote_storage_enable
         || status.is_backed_up
+        || status.is_waiting
         || status.problem.is_some()
         || status.delete_lag_segments > 0
         || status
@@ -190,6 +193,10 @@ fn partitions(values: &mut Values, replicas: &[PartitionStatus], copy_max_age: O
         topics.iter().map(|(topic, sum)| (*topic, sum.unknown)),
     );
 
+    values.by_label(
+        &REMOTE_WAITING,
+        topics.iter().map(|(topic, sum)| (*topic, sum.waiting)),
+    );
     values.by_label(
         &REMOTE_FAILING,
         topics.iter().map(|(topic, sum)| (*topic, sum.failing)),

@@ -23,6 +23,16 @@ impl TokenController for BucketTokens {
                 Some(ErrorCode::InvalidUpdateVersion) => {
                     Err("another broker has just renewed the token".to_owned())
                 }
+                Some(ErrorCode::UnknownControllerId) => Err(
+                    "the bucket is new, and gets its guards once all controllers have registered. Start them, or \
+                     remove those that are gone from the quorum"
+                        .to_owned(),
+                ),
+                Some(ErrorCode::UnsupportedVersion) => Err(
+                    "the bucket is new, and the active controller does not raise dohle.version for it. Upgrade the \
+                     controllers"
+                        .to_owned(),
+                ),
                 _ => Err(format!(
                     "the controller refuses a token with the error {}",
                     response.error_code

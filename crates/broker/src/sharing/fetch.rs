@@ -498,11 +498,7 @@ impl ShareFetch {
         target.is_skipped = true;
         target.share.leave(&self.waiter);
 
-        match error_code(&target.share.log().read_error(error)) {
-            // Java's consumer would throw this error at its application, although the jobs only have to wait.
-            ErrorCode::CorruptMessage => Fetched::Failed(ErrorCode::KafkaStorageError),
-            code => Fetched::Failed(code),
-        }
+        unreadable(error_code(&target.share.log().read_error(error)))
     }
 
     /// Skips a target until a download of its partition has ended. Other targets do not wait for the bucket.
@@ -526,7 +522,7 @@ impl ShareFetch {
         if *error == RemoteError::Downloading {
             Fetched::Nothing
         } else {
-            Fetched::Failed(error.error_code())
+            unreadable(error.error_code())
         }
     }
 
@@ -608,6 +604,15 @@ fn deliverable(listed: &[ListedBatch]) -> Vec<LogBatch> {
         .take_while(|batch| !is_void(batch))
         .map(batch)
         .collect()
+}
+
+/// The answer for records that cannot be read from the disk or from the bucket.
+fn unreadable(error: ErrorCode) -> Fetched {
+    match error {
+        // Java's consumer would throw this error at its application, although the jobs only have to wait.
+        ErrorCode::CorruptMessage => Fetched::Failed(ErrorCode::KafkaStorageError),
+        error => Fetched::Failed(error),
+    }
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! What an operator does after the first faults of a scenario. These operations move the clients to another cluster, or
 //! lose records by design, so only the clients of `stage.rs` go on. All partitions are checked after each act.
 
+pub(crate) mod acls;
 mod bucket;
 mod damage;
 pub(crate) mod mirror;
@@ -41,6 +42,8 @@ pub(crate) enum Operation {
     Reverse,
     /// The mirror meets a batch that is damaged on all replicas of its source.
     DamageSource,
+    /// ACLs come and go at the source, while topics are created and stopped in the mirror's cluster.
+    ChangeAcls,
     Damage(Damage),
     ElectUncleanly(UncleanElection),
     Restore(Restore),
@@ -62,6 +65,7 @@ impl Operation {
             Self::FailOver => mirror::stop(stage, false).boxed_local().await,
             Self::Reverse => mirror::reverse(stage).boxed_local().await,
             Self::DamageSource => source_damage::damage_source(stage).boxed_local().await,
+            Self::ChangeAcls => acls::change(stage).boxed_local().await,
             Self::Damage(damage) => damage.carry_out(stage).boxed_local().await,
             Self::ElectUncleanly(election) => election.carry_out(stage).boxed_local().await,
             Self::Restore(restore) => restore.carry_out(stage).boxed_local().await,
@@ -81,6 +85,7 @@ impl fmt::Display for Operation {
             Self::FailOver => write!(f, "fail-over"),
             Self::Reverse => write!(f, "reverse"),
             Self::DamageSource => write!(f, "damage-source"),
+            Self::ChangeAcls => write!(f, "change-acls"),
             Self::Damage(damage) => write!(f, "damage {damage}"),
             Self::ElectUncleanly(UncleanElection {
                 stale,
@@ -128,6 +133,7 @@ impl FromStr for Operation {
             ["fail-over"] => Self::FailOver,
             ["reverse"] => Self::Reverse,
             ["damage-source"] => Self::DamageSource,
+            ["change-acls"] => Self::ChangeAcls,
             [
                 "elect-uncleanly",
                 stale,

@@ -17,14 +17,16 @@ use crate::recovery::{rebuild_quorum, write_back};
 use crate::site::damage::Wound;
 use crate::site::operator::{PREFERRED, UNCLEAN};
 use crate::site::records::LATEST;
-use crate::site::{Layout, ONE, Site, simulate_with_bucket, until, wait_for};
+use crate::site::{
+    Layout, ONE, Site, simulate_with_bucket, simulate_with_unguarded_bucket, until, wait_for,
+};
 use crate::tiering::{LAYOUT, PARTITION, ROUNDS, wait_for_local_start};
 
-const VALUES: [&str; 10] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
+pub(crate) const VALUES: [&str; 10] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
 const MAX_TIMESTAMP: i64 = -3;
 
 /// Creates a partition with three records in each segment, of which only the active one stays local.
-async fn create(site: &Site<'_>) {
+pub(crate) async fn create(site: &Site<'_>) {
     let settings = [
         ("remote.storage.enable", "true"),
         ("internal.segment.bytes", "220"),
@@ -39,7 +41,7 @@ async fn create(site: &Site<'_>) {
     }
 }
 
-async fn wait_for_upload(site: &Site<'_>, end: i64) {
+pub(crate) async fn wait_for_upload(site: &Site<'_>, end: i64) {
     wait_for(
         async || site.manifest(PARTITION).await.offsets.end.0,
         |uploaded| *uploaded == end,
@@ -82,7 +84,6 @@ async fn wait_for_problem(site: &Site<'_>, node: u8, words: &str) {
 /// The only node gets four records, lives on, and then starts from a copy of its disk that has only these. It is the
 /// same whether a copy has run meanwhile and the original returns.
 async fn return_to_older_disk(site: &Site<'_>, meanwhile: impl AsyncFnOnce()) {
-    site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
     create(site).await;
     site.objects()
         .exempt
@@ -144,7 +145,7 @@ async fn rebuild(site: &Site<'_>, pause: Duration) {
     site.start(1).await;
 }
 
-fn chunk_count(site: &Site<'_>) -> usize {
+pub(crate) fn chunk_count(site: &Site<'_>) -> usize {
     site.objects()
         .bucket
         .keys()
@@ -248,7 +249,6 @@ fn empty_replica_waits_for_the_bucket_and_its_manifest_in_spite_of_a_waiver() {
 #[test]
 fn empty_replica_takes_no_partition_for_empty_in_a_bucket_without_the_token() {
     simulate_with_bucket(1, LAYOUT, async |site| {
-        site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
         create(site).await;
         site.write(PARTITION, &VALUES).await;
         wait_for_upload(site, 9).await;
@@ -294,7 +294,7 @@ fn sole_replica_with_a_waiver_needs_no_bucket_for_its_local_records_after_a_powe
 
 #[test]
 fn sole_replica_gets_uploaded_records_back_that_it_lacks_after_a_crash() {
-    simulate_with_bucket(
+    simulate_with_unguarded_bucket(
         1,
         Layout {
             properties: "remote.log.copy.max.age.ms=1000\n",
@@ -328,7 +328,6 @@ fn sole_replica_from_an_older_copy_of_its_disk_waits_for_the_bucket_and_continue
                 ..LAYOUT
             },
             async |site| {
-                site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
                 create(site).await;
                 site.place(PARTITION, &[2]).await;
                 site.write(PARTITION, &VALUES[..4]).await;
@@ -413,7 +412,6 @@ fn without_eligible_replicas_neither_a_clean_restart_nor_a_failover_waits_for_th
 #[test]
 fn only_node_from_an_older_snapshot_continues_after_the_bucket_although_the_token_is_unknown() {
     simulate_with_bucket(1, ONE, async |site| {
-        site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
         create(site).await;
         site.write(PARTITION, &VALUES[..4]).await;
         write_back(site.world().disk(1));
@@ -466,7 +464,7 @@ fn older_disks_cannot_claim_the_bucket_until_a_rebuild_has_continued_after_its_r
 
 #[test]
 fn disks_from_before_the_level_of_the_guards_continue_after_the_tails() {
-    simulate_with_bucket(
+    simulate_with_unguarded_bucket(
         1,
         Layout {
             properties: "remote.log.copy.max.age.ms=4000\n",
@@ -513,7 +511,6 @@ fn largest_timestamp_may_be_a_remote_one() {
 #[test]
 fn old_disks_change_nothing_in_the_bucket_until_an_operator_claims_it() {
     simulate_with_bucket(1, ONE, async |site| {
-        site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
         create(site).await;
         site.write(PARTITION, &VALUES[..4]).await;
         wait_for_upload(site, 3).await;
@@ -635,8 +632,6 @@ fn rebuild_long_after_a_claim_does_not_adopt_the_deletions_of_a_copy() {
 #[test]
 fn running_cluster_keeps_its_records_beside_an_emptied_bucket_and_uploads_them_after_a_claim() {
     simulate_with_bucket(1, ONE, async |site| {
-        site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
-
         let settings = [
             ("remote.storage.enable", "true"),
             ("internal.segment.bytes", "220"),
@@ -680,7 +675,6 @@ fn objects_stay_for_their_grace_period_under_all_leaders() {
         }
 
         site.start_all().await;
-        site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
         create(site).await;
         site.write(PARTITION, &VALUES).await;
         wait_for_upload(site, 9).await;
@@ -714,8 +708,60 @@ fn objects_stay_for_their_grace_period_under_all_leaders() {
 }
 
 #[test]
+fn new_bucket_is_guarded_before_its_first_object_and_an_older_one_is_not_by_a_restart() {
+    let has_token = |keys: &[String]| keys.iter().any(|key| key.ends_with("/token"));
+
+    simulate_with_bucket(1, LAYOUT, async |site| {
+        let keys = wait_for(
+            async || site.objects().bucket.keys(),
+            |keys| !keys.is_empty(),
+        )
+        .await;
+        assert!(has_token(&keys), "{keys:?}");
+        assert!(!site.bucket_status(1, None).await.is_unguarded);
+    });
+
+    simulate_with_unguarded_bucket(1, ONE, async |site| {
+        site.stop(1).await;
+        site.start(1).await;
+        create(site).await;
+        site.write(PARTITION, &VALUES).await;
+        wait_for_upload(site, 9).await;
+        assert!(site.bucket_status(1, None).await.is_unguarded);
+        assert!(!has_token(&site.objects().bucket.keys()));
+    });
+}
+
+#[test]
+fn partition_that_is_added_again_after_a_rebuild_continues_after_its_remote_records() {
+    let layout = Layout {
+        properties: "remote.log.copy.max.age.ms=1000\n",
+        ..ONE
+    };
+
+    simulate_with_bucket(1, layout, async |site| {
+        let added = (ARCHIVE, 1);
+        create(site).await;
+        site.stop(1).await;
+
+        let older = site.world().disk(1).snapshot();
+        site.start(1).await;
+        until(async || site.add_partitions(ARCHIVE, 2).await).await;
+        site.write(added, &VALUES).await;
+        site.wait_until_uploaded(added).await;
+        site.kill(1);
+
+        site.world().swap_disk(1, older);
+        rebuild_quorum(&site.world(), &[1], &[1], &[], &SeededRandomness::new(1));
+        site.start(1).await;
+        until(async || site.add_partitions(ARCHIVE, 2).await).await;
+        assert_eq!(site.read(added).await.values(), VALUES);
+    });
+}
+
+#[test]
 fn manifests_keep_their_released_format_below_the_level_of_the_guards() {
-    simulate_with_bucket(1, ONE, async |site| {
+    simulate_with_unguarded_bucket(1, ONE, async |site| {
         create(site).await;
         site.write(PARTITION, &VALUES).await;
         wait_for_upload(site, 9).await;

@@ -289,6 +289,8 @@ fn mirror_survives_random_faults() {
         "batches refused by a mirror",
         "gone: by compaction",
         "damaged batches skipped by a mirror",
+        "accesses that a copied ACL allows",
+        "accesses that a change of the source revokes",
     ];
 
     run_seeds_reaching(&cases, 4, mirroring_scenario);

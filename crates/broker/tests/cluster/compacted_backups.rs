@@ -6,10 +6,12 @@ use std::time::Duration;
 use dohle_bucket::simulated::Faults;
 use dohle_metadata::features::{BUCKET_GUARDS_FROM, DOHLE_VERSION};
 use dohle_seams::Disk;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::site::records::Content;
-use crate::site::{Layout, Partition, Site, simulate_with_bucket, until, wait_for};
+use crate::site::{
+    Layout, Partition, Site, simulate_with_bucket, simulate_with_unguarded_bucket, until, wait_for,
+};
 use crate::tiering::{LAYOUT, ROUNDS};
 use crate::transactional::{Producer, Versions};
 
@@ -84,7 +86,6 @@ pub(crate) async fn read_state(site: &Site<'_>) -> BTreeMap<String, String> {
 }
 
 async fn prepare(site: &Site<'_>) -> Producer {
-    site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
     let producer = create_state(site).await;
     site.place(("__transaction_state", 0), &[1]).await;
     site.place(STATE, &[2, 3]).await;
@@ -167,6 +168,36 @@ fn tombstone_that_expires_during_an_outage_of_the_bucket_still_counts() {
 }
 
 #[test]
+fn compaction_overtakes_a_backup_whose_uploads_hang() {
+    simulate_with_bucket(1, QUICK, async |site| {
+        let bucket = &site.objects().bucket;
+        prepare(site).await;
+        site.write(STATE, &["deleted", "kept"]).await;
+        site.wait_until_uploaded(STATE).await;
+
+        let stalled_at = Instant::now();
+        bucket.set_faults(Faults {
+            stalls: 100,
+            ..Faults::default()
+        });
+        forget(site, 2, "deleted").await;
+        assert!(
+            stalled_at.elapsed() < Duration::from_secs(15),
+            "{:?}",
+            stalled_at.elapsed()
+        );
+
+        bucket.set_faults(Faults::default());
+        site.wait_until_uploaded(STATE).await;
+        site.replace_disks(STATE, &[3, 2]).await;
+        assert_eq!(
+            Vec::from_iter(read_state(site).await.into_keys()),
+            ["filler", "kept"]
+        );
+    });
+}
+
+#[test]
 fn stale_leader_is_replaced_by_the_backup_even_if_it_crashes_meanwhile() {
     simulate_with_bucket(1, QUICK, async |site| {
         prepare(site).await;
@@ -240,7 +271,7 @@ fn backup_ends_at_a_missing_object_only_if_the_operator_waives_the_wait() {
 
 #[test]
 fn setting_selects_the_topics_and_the_others_are_named() {
-    simulate_with_bucket(1, QUICK, async |site| {
+    simulate_with_unguarded_bucket(1, QUICK, async |site| {
         create_state(site).await;
         site.write(STATE, &["a"]).await;
         sleep(ROUNDS).await;

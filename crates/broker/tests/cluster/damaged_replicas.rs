@@ -16,7 +16,8 @@ use crate::recovery::rebuild_quorum;
 use crate::site::damage::Wound;
 use crate::site::operator::{PREFERRED, Settings, UNCLEAN};
 use crate::site::{
-    Layout, ONE, Partition, Site, simulate_one, simulate_with_bucket, until, wait_for,
+    Layout, ONE, Partition, Site, simulate_one, simulate_with_bucket,
+    simulate_with_unguarded_bucket, until, wait_for,
 };
 use crate::slow_disks::FolderCopy;
 use crate::transactional::Versions;
@@ -855,7 +856,7 @@ fn records_that_all_replicas_have_lost_are_repaired_from_the_bucket() {
 
 #[test]
 fn lost_records_in_the_active_segments_of_followers_are_repaired_from_the_bucket() {
-    simulate_with_bucket(
+    simulate_with_unguarded_bucket(
         1,
         Layout {
             properties: "remote.log.copy.max.age.ms=1000\n",

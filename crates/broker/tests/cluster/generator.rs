@@ -526,7 +526,7 @@ pub(crate) fn mirroring_scenario(seed: u64) -> Scenario {
     generator.add_mirror_acts(&mut scenario, seed % 4);
 
     if scenario.acts.is_empty() {
-        generator.add_source_damage(&mut scenario);
+        generator.add_changes_of_source(&mut scenario);
     }
 
     scenario

@@ -9,6 +9,7 @@ mod auto_balance;
 mod bad_days;
 mod billing;
 mod blocking;
+mod bucket_failures;
 mod bucket_guards;
 mod cases;
 mod catching_up;

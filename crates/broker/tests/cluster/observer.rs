@@ -373,8 +373,9 @@ impl Observer {
 
         let is_current = at_marker.records.is_none_or(|it| it == 0)
             && at_marker.age.is_none_or(|it| it.is_zero());
+        // An estimate only has the offsets, and counts the marker.
         assert!(
-            is_current,
+            is_current || group.is_age_estimated,
             "only a marker is left, and the lag is {at_marker:?}"
         );
 

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dohle_metadata::features::{BUCKET_GUARDS_FROM, DOHLE_VERSION};
 use dohle_model::{LeaderEpoch, Offset};
 use dohle_seams::Disk;
 use dohle_tiering::{RemoteSegment, SegmentId, Tail};
@@ -11,7 +10,9 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use crate::archive::ARCHIVE;
-use crate::site::{Layout, ONE, Site, simulate_with_bucket, until, wait_for};
+use crate::site::{
+    Layout, ONE, Site, simulate_with_bucket, simulate_with_unguarded_bucket, until, wait_for,
+};
 use crate::tiering::{LAYOUT, PARTITION};
 use crate::transactional::Versions;
 
@@ -25,8 +26,6 @@ const QUICK: Layout = Layout {
 const VALUES: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 
 async fn create(site: &Site<'_>) {
-    site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
-
     site.create_topic(
         ARCHIVE,
         1,
@@ -67,7 +66,7 @@ fn tails(site: &Site<'_>) -> Vec<Tail> {
 
 #[test]
 fn age_limit_rolls_no_segment_below_the_level_of_the_guards() {
-    simulate_with_bucket(
+    simulate_with_unguarded_bucket(
         1,
         Layout {
             properties: PROPERTIES,
@@ -167,8 +166,6 @@ fn partition_that_stands_still_keeps_no_records_of_a_deleted_topic() {
             ..ONE
         },
         async |site| {
-            site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
-
             for topic in [ARCHIVE, "doomed"] {
                 site.create_topic(topic, 1, &[("remote.storage.enable", "true")])
                     .await;
@@ -281,8 +278,6 @@ fn quiet_partition_costs_a_few_requests_a_day() {
             ..ONE
         },
         async |site| {
-            site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
-
             let year_ms = (365 * DAY.as_millis()).to_string();
             site.create_topic(
                 ARCHIVE,

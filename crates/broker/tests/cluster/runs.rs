@@ -11,6 +11,7 @@ use dohle_bucket::simulated::SimulatedBucket;
 use dohle_protocol::messages::MetadataResponse;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::acts::acls;
 use crate::aging;
 use crate::archive;
 use crate::auto_balance::wait_for_rest;
@@ -534,6 +535,7 @@ fn start(scenario: &Scenario, objects: Option<&Objects>) -> Cluster {
         properties += BUCKET_PROPERTIES;
     }
 
+    properties += acls::properties(scenario);
     properties += &match scenario.aged_without {
         Some(_) => [
             aging::PROPERTIES,
@@ -548,6 +550,7 @@ fn start(scenario: &Scenario, objects: Option<&Objects>) -> Cluster {
 
     if let Some(objects) = objects {
         (1..=nodes).for_each(|node| cluster.set_bucket(node, &objects.bucket));
+        objects.bucket.set_outage(!scenario.guards_bucket());
     }
 
     if scenario.is_secured {
@@ -632,6 +635,10 @@ pub(crate) fn run(scenario: &Scenario) -> Report {
         .then(|| Rc::new(Objects::new(&SimulatedBucket::new(scenario.randomness))));
     let world = RefCell::new(start(scenario, objects.as_deref()));
     let stage = Stage::new(scenario, &world, &history, objects);
+    if scenario.has_bucket && !scenario.guards_bucket() {
+        stage.play(stage.main().begin_unguarded());
+    }
+
     let crowd = Crowd::start(scenario, &mut world.borrow_mut(), &history);
     let observer = (scenario.clients.contains(&Clients::Observer)).then(|| {
         Observer::start(

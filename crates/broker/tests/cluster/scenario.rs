@@ -147,6 +147,11 @@ impl Default for Scenario {
 }
 
 impl Scenario {
+    /// Whether the main cluster has a token and a grace period. The others have had a broker of an earlier release.
+    pub(crate) fn guards_bucket(&self) -> bool {
+        self.has_bucket && (self.is_secured || !self.randomness.is_multiple_of(3))
+    }
+
     /// The properties as lines of a configuration file.
     pub(crate) fn property_lines(&self) -> String {
         self.properties

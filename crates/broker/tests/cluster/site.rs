@@ -7,6 +7,7 @@ mod audit;
 pub(crate) mod damage;
 pub(crate) mod operator;
 pub(crate) mod records;
+mod unguarded;
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
@@ -193,14 +194,33 @@ pub(crate) fn simulate_with_bucket<T>(
     layout: Layout,
     story: impl AsyncFnOnce(&Site<'_>) -> T,
 ) -> T {
+    simulate_beside(&SimulatedBucket::new(seed), seed, layout, story)
+}
+
+/// Like [`simulate_with_bucket`], for a cluster that does not raise `dohle.version` by itself.
+pub(crate) fn simulate_with_unguarded_bucket<T>(
+    seed: u64,
+    layout: Layout,
+    story: impl AsyncFnOnce(&Site<'_>) -> T,
+) -> T {
+    let bucket = SimulatedBucket::new(seed);
+    bucket.set_outage(true);
+
+    simulate_beside(&bucket, seed, layout, async |site| {
+        site.begin_unguarded().await;
+        story(site).await
+    })
+}
+
+fn simulate_beside<T>(
+    bucket: &Arc<SimulatedBucket>,
+    seed: u64,
+    layout: Layout,
+    story: impl AsyncFnOnce(&Site<'_>) -> T,
+) -> T {
     let world = empty_world(seed, Duration::from_millis(10));
-    let site = Site::new(
-        &world,
-        seed,
-        0,
-        layout,
-        Some(Rc::new(Objects::new(&SimulatedBucket::new(seed)))),
-    );
+    let objects = Rc::new(Objects::new(bucket));
+    let site = Site::new(&world, seed, 0, layout, Some(objects));
 
     site.format();
     site.machines()

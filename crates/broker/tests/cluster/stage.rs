@@ -5,12 +5,11 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use dohle_metadata::features::{BUCKET_GUARDS_FROM, DOHLE_VERSION};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use tokio::{join, select};
 
-use crate::acts::{Act, mirror};
+use crate::acts::{Act, acls, mirror};
 use crate::application::{self, Application, INPUT};
 use crate::archive::{self, ARCHIVE};
 use crate::billing::{self, JOBS, PAYMENTS};
@@ -71,9 +70,13 @@ impl<'a> Stage<'a> {
             controllers: scenario.controllers,
             properties: "",
         };
+        let mirror = Layout {
+            properties: acls::properties(scenario),
+            ..scenario.mirror.unwrap_or(THREE)
+        };
         let sites = [
             site(MAIN, main, objects.clone()),
-            site(MIRROR, scenario.mirror.unwrap_or(THREE), None),
+            site(MIRROR, mirror, None),
             site(
                 RESTORED,
                 Layout {
@@ -184,10 +187,6 @@ impl<'a> Stage<'a> {
         let scenario = self.scenario;
         let main = self.main();
 
-        if self.guards_bucket() {
-            main.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
-        }
-
         // Aging replaces the files of this topic, so the bucket must not have seen them.
         main.configure(TOPIC, &scenario.tiering_of(TOPIC)).await;
 
@@ -222,12 +221,6 @@ impl<'a> Stage<'a> {
             mirror.set_distance(main);
             mirror.start_all().await;
         }
-    }
-
-    /// Whether the main cluster has a token and a grace period. A mirror sets a level of its own.
-    pub(crate) fn guards_bucket(&self) -> bool {
-        let scenario = self.scenario;
-        scenario.has_bucket && scenario.mirror.is_none() && !scenario.randomness.is_multiple_of(3)
     }
 
     pub(crate) async fn begin_tiering(&self) {

@@ -131,15 +131,12 @@ fn outage_makes_uploads_overdue_and_new_leaders_unknown_until_it_ends() {
         let found = response
             .entries
             .iter()
-            .map(|it| (it.uploaded_end_offset, it.remote_bytes, it.pending_age_ms));
-        assert_eq!(
-            Vec::from_iter(found),
-            [(1, sum.pending_bytes, 0), (0, 0, 0)]
-        );
+            .map(|it| (it.overdue_partitions, it.pending_bytes, it.pending_age_ms));
+        assert_eq!(Vec::from_iter(found), [(0, 0, 0); 2]);
         assert_eq!((response.problem, response.backup_problem), (None, None));
         assert_eq!(
-            metric(&node, &metrics::REMOTE_SEGMENTS, &[]).await,
-            Some(1.0)
+            metric(&node, &metrics::REMOTE_UNKNOWN, &["young"]).await,
+            Some(0.0)
         );
     });
 }

@@ -357,7 +357,8 @@ fn transaction_is_hidden_although_its_marker_is_segments_later() {
 #[test]
 fn retention_and_the_end_of_tiering_delete_objects() {
     simulate(1, |mut world| async move {
-        let (_node, mut client) = start_tiered(&mut world, TOPIC, "").await;
+        let (_node, mut client) =
+            start_tiered(&mut world, TOPIC, "remote.log.delete.delay.ms=0").await;
         fill(&mut client).await;
         set(&mut client, "retention.bytes", "2000").await;
         await_chunks(&world, 2).await;
@@ -398,8 +399,12 @@ fn retention_and_the_end_of_tiering_delete_objects() {
 #[test]
 fn manifest_from_the_return_to_tiering_deletes_nothing_when_it_is_put_back() {
     simulate(1, |mut world| async move {
-        let (node, mut client) =
-            start_tiered(&mut world, TOPIC, "remote.log.copy.max.age.ms=2000").await;
+        let (node, mut client) = start_tiered(
+            &mut world,
+            TOPIC,
+            "remote.log.copy.max.age.ms=2000\nremote.log.delete.delay.ms=0",
+        )
+        .await;
         set(&mut client, "local.retention.bytes", "-2").await;
         produce(&mut client, 0..10, 100).await;
         await_offset(&mut client, TOPIC, LATEST_TIERED, 9).await;
@@ -451,8 +456,21 @@ fn quiet_topic_is_uploaded_within_the_age_limit_whatever_its_timestamps() {
             sleep(Duration::from_secs(12)).await;
 
             let began = Instant::now();
+            let tails = || {
+                Vec::from_iter(
+                    world
+                        .bucket
+                        .keys()
+                        .into_iter()
+                        .filter(|key| key.contains("/tails/")),
+                )
+            };
+            let before = tails();
             produce(&mut client, offset..offset + 1, 1).await;
-            await_offset(&mut client, TOPIC, LATEST_TIERED, offset).await;
+            while tails().iter().all(|key| before.contains(key)) {
+                sleep(Duration::from_millis(100)).await;
+            }
+
             assert!(
                 (9..20).contains(&began.elapsed().as_secs()),
                 "{:?}",

@@ -289,7 +289,7 @@ pub(super) async fn transactions(
         && admin
             .list_mirrors()
             .await
-            .is_ok_and(|it| it.by_name.values().any(|it| it.current_lag().is_some()))
+            .is_ok_and(|it| it.by_name.values().any(|it| it.lag().is_some()))
     {
         output.paragraph();
         output.line(

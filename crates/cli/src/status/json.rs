@@ -127,9 +127,7 @@ pub(super) fn cluster(
     });
 
     let mirrors = list(cluster.mirrors.by_name.values(), |it| {
-        let (records, time) = it
-            .current_lag()
-            .map_or((None, None), |lag| (lag.records, lag.time));
+        let (records, time) = it.lag().map_or((None, None), |lag| (lag.records, lag.time));
         json!({ "name": it.name, "state": it.state_name(), "lag_records": records, "lag_ms": milliseconds(time) })
     });
 
@@ -299,6 +297,7 @@ pub(super) fn tiering(storage: &RemoteStorage, counts: &BTreeMap<&str, usize>) -
         "buckets": buckets,
         "topics": list(topics, |(name, log, count)| with_amounts(json!({ "topic": name }), log, count)),
         "partitions": partitions,
+        "selected_for_backup": storage.selected,
     })
 }
 

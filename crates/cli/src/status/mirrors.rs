@@ -40,7 +40,7 @@ fn row(mirror: &MirrorDescription) -> [String; 6] {
         }
     }
 
-    let lag = mirror.current_lag();
+    let lag = mirror.lag();
     let absent = || "-".to_owned();
     [
         mirror.name.clone(),

@@ -28,7 +28,7 @@ pub(super) fn section(cluster: &ClusterHealth) -> String {
     locations
         .iter()
         .for_each(|location| output.line(format_args!("tiered storage in {location}")));
-    storage.note().inspect(|note| output.line(note));
+    storage.notes().iter().for_each(|note| output.line(note));
 
     let mut counts = BTreeMap::<&str, usize>::new();
     for partition in cluster
@@ -124,7 +124,7 @@ fn add_buckets(output: &mut Output, storage: &RemoteStorage) {
         ["BROKER", "BUCKET", "STATE", "LAG LIMIT", "BACKUP AGE"],
         rows,
     );
-    storage.note().inspect(|note| output.line(note));
+    storage.notes().iter().for_each(|note| output.line(note));
 }
 
 /// Adds the topics, beginning with those that need attention. `counts` has their numbers of partitions. Returns whether

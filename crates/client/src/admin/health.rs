@@ -170,7 +170,7 @@ pub struct PartitionHealth {
     pub topic: String,
     /// The index of the partition.
     pub index: i32,
-    /// The broker that leads the partition.
+    /// The broker that leads the partition. One that waits for the bucket does not.
     pub leader: Option<i32>,
     /// The brokers that have the partition.
     pub replicas: Vec<i32>,
@@ -269,7 +269,7 @@ impl Admin {
         .await;
         let Topics {
             count: topics,
-            partitions,
+            mut partitions,
             syncs_each_record,
         } = topics?;
         let exists = |topic: &str| partitions.iter().any(|partition| partition.topic == topic);
@@ -316,6 +316,12 @@ impl Admin {
             });
 
             brokers.push(BrokerHealth { node, state });
+        }
+
+        for partition in &mut partitions {
+            if remote_storage.is_waiting(&partition.topic, partition.index) {
+                partition.leader = None;
+            }
         }
 
         let mut health = ClusterHealth {

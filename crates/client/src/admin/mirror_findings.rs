@@ -5,18 +5,16 @@ use std::fmt;
 use std::time::Duration;
 
 use dohle_protocol::messages::{DescribeMirrorsRequest, DescribeMirrorsResponse};
+use dohle_protocol::mirrors::CONTACT_AGE_MAX;
 
 use super::mirrors::{
-    MirrorDescription, MirrorLag, MirrorSeverity, MirrorState, MirroredPartition, MirroredTopic,
-    Mirrors,
+    MirrorDescription, MirrorSeverity, MirrorState, MirroredPartition, MirroredTopic, Mirrors,
 };
 use super::phrases::named;
 use super::{Admin, Finding, FindingCode, counted, rounded_time};
 use crate::cluster::Route;
 use crate::errors::ClientError;
 
-/// How long the source may be silent. After that, its last end offset says nothing about the lag.
-const CONTACT_AGE_MAX: Duration = Duration::from_secs(30);
 /// How far records and offsets may be behind. The alert rules have the same limit.
 const LAG_MAX: Duration = Duration::from_mins(5);
 /// How old the copied topics, settings, ACLs and quotas may be.
@@ -271,16 +269,6 @@ impl MirrorDescription {
             .any(|topic| is_mirroring(topic) && !topic.has_caught_up)
     }
 
-    /// The lag of the mirror's mirrored and paused topics, as in [`MirrorLag::current`]. `None` if it has no such
-    /// topic.
-    #[must_use]
-    pub fn current_lag(&self) -> Option<MirrorLag> {
-        let topics = || self.topics.values().filter(|topic| topic.follows_source());
-        topics()
-            .next()
-            .map(|_| MirrorLag::current(topics().flat_map(|topic| topic.partitions.values())))
-    }
-
     /// What is wrong at `now_ms` since 1970, with causes before their consequences. A pause and the first copy are
     /// intended, and so no findings.
     #[must_use]
@@ -464,22 +452,6 @@ impl MirroredPartition {
                 rounded_time(silence?)
             ))
         })
-    }
-}
-
-impl MirrorLag {
-    /// The lag of these partitions together. The lag in records is unknown if one of them has lost touch with the
-    /// source.
-    #[must_use]
-    pub fn current<'a>(
-        mut partitions: impl Iterator<Item = &'a MirroredPartition> + Clone,
-    ) -> Self {
-        let mut lag = Self::of(partitions.clone());
-        if partitions.any(|it| it.stall().is_some()) {
-            lag.records = None;
-        }
-
-        lag
     }
 }
 

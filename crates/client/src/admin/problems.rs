@@ -132,6 +132,7 @@ impl ClusterHealth {
                 problem.is_about_absence() && brokers.contains(&voter.id)
             }
             Finding::NoLeader(_) => partitions
+                .filter(|it| !self.remote_storage.is_waiting(&it.topic, it.index))
                 .all(|it| it.leader.is_some() || it.replicas.iter().any(|id| brokers.contains(id))),
             Finding::UnderMinIsr(_) => {
                 partitions.all(|it| !it.is_under_min_isr() || lacks_only_these(it))

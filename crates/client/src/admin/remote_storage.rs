@@ -10,8 +10,11 @@ use dohle_protocol::messages::{
     ClaimBucketRequest, DescribeRemoteStorageRequest, DescribeRemoteStorageResponse,
 };
 
+use super::findings::NAMED_MAX;
 use super::own_apis::time_in;
-use super::{Admin, Finding, FindingCode, Subject, UnansweredBrokers, counted, named};
+use super::{
+    Admin, AffectedPartitions, Finding, FindingCode, Subject, UnansweredBrokers, counted, named,
+};
 use crate::cluster::Route;
 use crate::errors::ClientError;
 
@@ -28,6 +31,8 @@ pub struct RemoteStorage {
     pub topics: BTreeMap<String, TieredLog>,
     /// The compacted topics that a restore would lack.
     pub without_backup: BTreeSet<String>,
+    /// The compacted topics that `remote.log.backup.topics` selects.
+    pub selected: BTreeSet<String>,
     /// The partitions by index, if one topic was asked for.
     pub partitions: BTreeMap<i32, TieredLog>,
     /// Whether some topics or partitions did not fit into a response.
@@ -43,6 +48,10 @@ pub struct BucketState {
     pub location: Option<String>,
     /// Whether the cluster is the rehearsal of a restore.
     pub is_read_only: bool,
+    /// Whether `dohle.version` is too low for the guards of the bucket.
+    pub is_unguarded: bool,
+    /// Why the broker cannot renew the token of the bucket.
+    pub token_problem: Option<String>,
     /// Why the broker cannot use the bucket.
     pub problem: Option<String>,
     /// The age of the broker's backups of metadata and committed offsets. `None` if it makes none, or does not know.
@@ -62,6 +71,8 @@ pub struct BucketState {
 pub struct TieredLog {
     /// The number of partitions with a record that has waited for longer than `remote.log.copy.max.age.ms`.
     pub overdue_partitions: i64,
+    /// The indexes of the partitions that are offline, because their leaders wait for the bucket.
+    pub waiting_partitions: BTreeSet<i32>,
     /// For each broker that has one, the first error of an upload, a deletion or a download.
     pub problems: BTreeMap<i32, String>,
     /// The log start offset. Like `local_start_offset` and `uploaded_end_offset`, it is `None` for a topic, and if it
@@ -114,6 +125,7 @@ impl TieredLog {
         self.leaders += i64::from(entry.partition_count);
         self.has_unknown |= entry.unknown_partitions > 0;
         self.overdue_partitions += i64::from(entry.overdue_partitions);
+        self.waiting_partitions.extend(&entry.waiting_partitions);
         self.local_bytes = self.local_bytes.saturating_add(entry.local_bytes);
         self.remote_bytes = self.remote_bytes.saturating_add(entry.remote_bytes);
         self.pending_bytes = self.pending_bytes.saturating_add(entry.pending_bytes);
@@ -133,6 +145,8 @@ impl RemoteStorage {
         self.is_truncated |= response.omitted_entries > 0;
         self.without_backup
             .extend(std::mem::take(&mut response.topics_without_backup));
+        self.selected
+            .extend(std::mem::take(&mut response.selected_topics));
 
         for entry in &mut response.entries {
             if !response.has_bucket {
@@ -161,6 +175,8 @@ impl RemoteStorage {
             let bucket = BucketState {
                 location: response.bucket,
                 is_read_only: response.is_read_only,
+                is_unguarded: response.is_unguarded,
+                token_problem: response.token_problem,
                 problem: response.problem,
                 backup_age: time_in(response.backup_age_ms),
                 backup_problem: response.backup_problem,
@@ -177,19 +193,52 @@ impl RemoteStorage {
         }
     }
 
+    /// Whether a partition is offline although the metadata names a leader, because that waits for the bucket.
+    #[must_use]
+    pub fn is_waiting(&self, topic: &str, index: i32) -> bool {
+        self.topics
+            .get(topic)
+            .is_some_and(|log| log.waiting_partitions.contains(&index))
+    }
+
     /// What to tell the operator, although it may be intended and so is no finding.
     #[must_use]
-    pub fn note(&self) -> Option<String> {
+    pub fn notes(&self) -> Vec<String> {
         if self.buckets.values().any(|bucket| bucket.is_read_only) {
-            return Some("this cluster is the rehearsal of a restore: it reads the bucket, and uploads nothing".into());
+            return vec!["this cluster is the rehearsal of a restore: it reads the bucket, and uploads nothing".into()];
         }
 
-        let names = Vec::from_iter(self.without_backup.iter().cloned());
-        (!names.is_empty()).then(|| {
-            format!(
+        let topics = |names: &BTreeSet<String>| named("topic", &Vec::from_iter(names));
+        let mut notes = Vec::new();
+
+        if !self.selected.is_empty() {
+            notes.push(format!(
+                "remote.log.backup.topics selects the compacted {} for backups in the bucket",
+                topics(&self.selected)
+            ));
+        }
+
+        if !self.without_backup.is_empty() {
+            notes.push(format!(
                 "a restore would lack the compacted {}: backups need dohle.version 3 and remote.log.backup.topics",
-                named("topic", &names)
-            )
+                topics(&self.without_backup)
+            ));
+        }
+
+        notes
+    }
+
+    fn waiting_partitions(&self) -> Option<AffectedPartitions> {
+        let waiting = self.topics.iter().flat_map(|(name, log)| {
+            log.waiting_partitions
+                .iter()
+                .map(|index| (name.clone(), *index))
+        });
+        let first: Vec<_> = waiting.clone().take(NAMED_MAX).collect();
+
+        (!first.is_empty()).then(|| AffectedPartitions {
+            count: waiting.count(),
+            first,
         })
     }
 
@@ -213,6 +262,11 @@ impl RemoteStorage {
         findings.extend(
             together(unusable)
                 .map(|(brokers, reason)| TieringFinding::BucketUnusable(brokers, reason)),
+        );
+
+        findings.extend(
+            self.waiting_partitions()
+                .map(TieringFinding::PartitionsWait),
         );
 
         let working = self
@@ -268,6 +322,19 @@ impl RemoteStorage {
                 .map(|(brokers, reason)| TieringFinding::DeletionFails(brokers, reason)),
         );
 
+        let unrenewed = working
+            .clone()
+            .filter_map(|(id, it)| Some((*id, it.token_problem.as_ref()?)));
+        findings.extend(
+            together(unrenewed)
+                .map(|(brokers, reason)| TieringFinding::TokenFails(brokers, reason)),
+        );
+
+        let is_unguarded = |bucket: &BucketState| bucket.is_unguarded && !bucket.is_read_only;
+        if self.buckets.values().any(is_unguarded) {
+            findings.push(TieringFinding::Unguarded);
+        }
+
         let behind = working.filter_map(|(id, it)| Some((*id, it.backup_problem.as_ref()?)));
         findings.extend(
             together(behind)
@@ -293,6 +360,8 @@ pub enum TieringFinding {
     BucketPartlySet(Vec<i32>),
     /// These brokers cannot use the bucket, the first one for this reason.
     BucketUnusable(Vec<i32>, String),
+    /// These partitions are offline, because their leaders wait for the bucket.
+    PartitionsWait(AffectedPartitions),
     /// Uploads, deletions or downloads fail in these topics, in the first one for this reason.
     TopicsFailing(Vec<String>, String),
     /// These topics have this number of partitions whose records have waited for too long.
@@ -303,6 +372,10 @@ pub enum TieringFinding {
     BucketsDiffer(Vec<i32>, String),
     /// These brokers cannot remove a deleted topic or old tails from the bucket, the first one for this reason.
     DeletionFails(Vec<i32>, String),
+    /// These brokers cannot renew the token of the bucket, the first one for this reason.
+    TokenFails(Vec<i32>, String),
+    /// `dohle.version` is too low for the guards of the bucket.
+    Unguarded,
 }
 
 impl TieringFinding {
@@ -316,6 +389,9 @@ impl TieringFinding {
             Self::BackupsBehind(..) => FindingCode::BackupsBehind,
             Self::BucketsDiffer(..) => FindingCode::BucketsDiffer,
             Self::DeletionFails(..) => FindingCode::BucketDeletionFails,
+            Self::PartitionsWait(_) => FindingCode::WaitsForBucket,
+            Self::TokenFails(..) => FindingCode::BucketTokenFails,
+            Self::Unguarded => FindingCode::BucketUnguarded,
         }
     }
 
@@ -326,7 +402,10 @@ impl TieringFinding {
             | Self::BucketUnusable(ids, _)
             | Self::BackupsBehind(ids, _)
             | Self::BucketsDiffer(ids, _)
-            | Self::DeletionFails(ids, _) => Subject::Brokers(ids),
+            | Self::DeletionFails(ids, _)
+            | Self::TokenFails(ids, _) => Subject::Brokers(ids),
+            Self::PartitionsWait(partitions) => Subject::Partitions(partitions),
+            Self::Unguarded => Subject::Cluster,
             Self::TopicsFailing(names, _) | Self::UploadsOverdue(names, _) => {
                 Subject::Topics(names)
             }
@@ -360,6 +439,19 @@ impl TieringFinding {
             }
             Self::DeletionFails(..) => {
                 "Check the permissions on the bucket, and look for holds, locks and snapshots."
+            }
+            Self::PartitionsWait(_) => {
+                "Their logs may lack records that the bucket has. They lead once they have read these. \
+                 `dohle status tiering TOPIC` says why that fails, and remote.log.election.wait.ms limits the wait of \
+                 a log that is not empty."
+            }
+            Self::TokenFails(..) => {
+                "After its next restart, a broker uploads nothing until this works. Check the permission to replace \
+                 the object, and any limit on the number of its versions."
+            }
+            Self::Unguarded => {
+                "Once no node has to go back to 0.2.0, check remote.log.backup.topics, and run \
+                 `dohle kafka-features upgrade --feature dohle.version=3`."
             }
         }
     }
@@ -416,6 +508,17 @@ impl fmt::Display for TieringFinding {
                     "objects that are no longer needed stay in the bucket: {reason}"
                 )
             }
+            Self::PartitionsWait(partitions) => {
+                write!(f, "offline until their leaders have read the bucket: {partitions}")
+            }
+            Self::TokenFails(ids, reason) => write!(
+                f,
+                "{} cannot renew the token of the bucket: {reason}",
+                named("broker", ids)
+            ),
+            Self::Unguarded => f.write_str(
+                "the bucket has no guards, so a copy of this cluster's disks can delete its records",
+            ),
         }
     }
 }

@@ -89,7 +89,10 @@ impl Unpacked {
             let (topic, index) = partition;
             let offset = offset.unwrap_or_default();
             let rejected = unpacked.damaged.last().map_or_else(String::new, |last| {
-                format!(". Its records from offset {offset} to {} are rejected, and not delivered again", last.end())
+                format!(
+                    ". Its records from offset {offset} to {} are rejected",
+                    last.end()
+                )
             });
             let text = format!(
                 "Record batch for partition {topic}-{index} at offset {offset} is invalid, cause: {cause}{rejected}"

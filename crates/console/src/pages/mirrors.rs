@@ -65,7 +65,7 @@ fn table(request: &Request, mirrors: &Mirrors) -> Table<'static, 7> {
     ];
 
     let rows = mirrors.by_name.iter().map(|(name, mirror)| {
-        let [records, time] = lag_cells(mirror.current_lag());
+        let [records, time] = lag_cells(mirror.lag());
         [
             ui::link(request.url(&["mirrors", name]), name),
             state_badge(mirror.state, mirror.is_catching_up()),
@@ -91,7 +91,7 @@ async fn show(request: Request) -> PageResult {
         .map_err(|error| PageError::from(error).needing(PERMISSION))?;
     let missing = || PageError::not_found(format!("The mirror \"{name}\" does not exist."));
     let mirror = mirrors.by_name.get(name).ok_or_else(missing)?;
-    let [records, time] = lag_cells(mirror.current_lag());
+    let [records, time] = lag_cells(mirror.lag());
 
     let groups =
         html! { @if let Some(count) = mirror.copied_groups { "of " (ui::count(count, "group")) } };

@@ -25,7 +25,7 @@ pub(super) async fn describe(
 }
 
 pub(super) fn note(storage: &RemoteStorage) -> Markup {
-    html! { @if let Some(note) = storage.note() { (ui::notice(Tone::Info, ui::capitalized(&note), "")) } }
+    html! { @for note in storage.notes() { (ui::notice(Tone::Info, ui::capitalized(&note), "")) } }
 }
 
 /// What is wrong, and what to do.
@@ -37,13 +37,14 @@ pub(super) fn notices(storage: &RemoteStorage) -> Markup {
 }
 
 pub(super) fn needs_attention(log: &TieredLog) -> bool {
-    !log.problems.is_empty() || log.overdue_partitions > 0
+    !log.waiting_partitions.is_empty() || !log.problems.is_empty() || log.overdue_partitions > 0
 }
 
 /// The badge of a tiered log. It is empty if all is well.
 pub(super) fn badge(log: &TieredLog) -> Markup {
     html! {
-        @if !log.problems.is_empty() { (ui::badge(Tone::Bad, "Tiering fails")) }
+        @if !log.waiting_partitions.is_empty() { (ui::badge(Tone::Bad, "Waits for the bucket")) }
+        @else if !log.problems.is_empty() { (ui::badge(Tone::Bad, "Tiering fails")) }
         @else if log.overdue_partitions > 0 { (ui::badge(Tone::Warning, "Uploads overdue")) }
     }
 }

@@ -19,7 +19,7 @@ use dohle_security::{Acl, PatternType, Permission, ResourceType};
 
 use super::grants::{foreign_topic, is_part_for_foreign_topic};
 use super::{Change, Mirror, invalid};
-use crate::access_changes::create_acls;
+use crate::access_changes::add_acls;
 use crate::config_changes::checked_records;
 use crate::decision::{Context, Decision, RECORDS_MAX, Requester};
 use crate::partition_budget::Headroom;
@@ -50,7 +50,7 @@ pub(super) fn change(
 
     let is_copied = image.mirrors().has_copied(name, &key);
     let present = copy.value_in(image);
-    if !is_copied && present.as_deref() == value {
+    if present.as_deref() == value && (!is_copied || value.is_some()) {
         return Ok(Vec::new());
     }
 
@@ -198,35 +198,50 @@ pub(super) fn hand_over(image: &Image, mirror: &MirrorImage) -> Change {
         .collect())
 }
 
-/// Adds records to a client's decision, by which the quotas and group settings that it changes are no longer copies.
-/// A copy that the client removes stays noted, so that the mirror does not add it again.
+/// Adds records to a client's decision, by which the quotas and group settings that it sets are no longer copies. What
+/// the client removes stays noted as a copy or is noted again, so that the mirror does not add it.
 pub(crate) fn release_copies<R>(image: &Image, mut decision: Decision<R>) -> Decision<R> {
-    let changed = decision.records.iter().filter_map(|record| match record {
-        MetadataRecord::Config(it) if it.resource_type == GROUP && it.value.is_some() => Some(
-            MirrorCopy::GroupConfig(it.resource_name.clone(), it.name.clone()),
-        ),
-        MetadataRecord::ClientQuota(it) if !it.remove => {
+    let mirrors = image.mirrors();
+    if mirrors.all().next().is_none() {
+        return decision;
+    }
+
+    let mut acls = None;
+    let changes = decision.records.iter().filter_map(|record| match record {
+        MetadataRecord::Config(it) if it.resource_type == GROUP => {
+            let copy = MirrorCopy::GroupConfig(it.resource_name.clone(), it.name.clone());
+            Some((copy, it.value.is_none()))
+        }
+        MetadataRecord::ClientQuota(it) => {
             let entity = it
                 .entity
                 .iter()
                 .map(|part| (part.entity_type.clone(), part.entity_name.clone()));
-            Some(MirrorCopy::Quota(entity.collect(), it.key.clone()))
+            Some((
+                MirrorCopy::Quota(entity.collect(), it.key.clone()),
+                it.remove,
+            ))
+        }
+        MetadataRecord::RemoveAccessControlEntry(it) => {
+            let by_id = acls.get_or_insert_with(|| BTreeMap::from_iter(image.acls().iter()));
+            Some((MirrorCopy::Acl((*by_id.get(&it.id)?).clone()), true))
         }
         _ => None,
     });
 
-    let releases: Vec<_> = changed
-        .filter_map(|copy| {
-            let key = copy.key();
-            let mirror = image
-                .mirrors()
-                .all()
-                .find(|mirror| image.mirrors().has_copied(&mirror.name, &key))?;
-            Some(copy_record(image, &mirror.name, &key, true))
+    let notes: Vec<_> = changes
+        .filter_map(|(copy, is_removed)| {
+            if is_removed {
+                mirrors.revocation_record(&copy.key())
+            } else {
+                mirrors.release_record(&copy.key())
+            }
         })
         .collect();
 
-    decision.records.extend(releases);
+    decision
+        .records
+        .extend(notes.into_iter().map(MetadataRecord::from));
     decision
 }
 
@@ -244,7 +259,7 @@ pub(super) fn add_acl(context: &Context<'_>, acl: &Acl) -> Change {
     let request = CreateAclsRequest {
         creations: vec![creation],
     };
-    let Decision { records, response } = create_acls(context, &request);
+    let Decision { records, response } = add_acls(context, &request, |_| None);
 
     let refused = response
         .results

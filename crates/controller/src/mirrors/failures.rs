@@ -216,9 +216,9 @@ fn recover_partition(
         ..Default::default()
     };
 
-    let recovery_epoch = Some(LeaderEpoch(partition.leader_epoch.0.wrapping_add(1)));
+    let leader_epoch = LeaderEpoch(partition.leader_epoch.0.wrapping_add(1));
     let recovery = MirrorFailure {
-        recovery_epoch,
+        recovery_epoch: Some(leader_epoch),
         ..failure.clone()
     };
     let mut records = vec![
@@ -233,6 +233,7 @@ fn recover_partition(
         let truncation = Truncation {
             end: failure.recovery_offset,
             at_ms: now_ms,
+            leader_epoch,
         };
         records.push(truncation_record(topic.id, index, truncation).into());
     }

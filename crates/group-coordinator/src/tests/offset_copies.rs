@@ -209,6 +209,7 @@ fn offsets_from_before_a_truncation_move_back_despite_a_failed_append_or_another
 
     let cut = Truncation {
         end: Offset(80),
+        leader_epoch: LeaderEpoch(1),
         at_ms: machine.now.wall_ms,
     };
     machine

@@ -109,6 +109,10 @@ impl LogReader {
             waiting,
         };
 
+        // The copy may be gone by the time at which its records are given up, so it cannot be verified then.
+        let end = Offset(offset.0.saturating_add(query.count));
+        self.verify_download(offset..end, waiting)?;
+
         Self::unless_deleted(|| {
             let LocatedRange {
                 slice,

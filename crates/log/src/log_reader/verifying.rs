@@ -14,8 +14,8 @@ impl LogReader {
     /// Verifies that the batches with these offsets are intact and in their places. Where there is a gap, the batches
     /// on both sides of it must be so. `ranges` are ordered by their starts. Blocks.
     ///
-    /// Offsets before the local log pass, because an upload verifies its batches. So do those that an operator has
-    /// given up.
+    /// Offsets before the local log pass, because [`Self::list_batches`] has verified their download. So do those
+    /// that an operator has given up.
     ///
     /// # Errors
     /// Returns [`ReadError::Damaged`] with the first offsets that fail, or the disk's error.

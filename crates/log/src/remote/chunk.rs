@@ -1,9 +1,11 @@
 //! Whole batches of a remote segment, in a local file.
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use dohle_model::Offset;
+use dohle_protocol::record_batch::crc32c;
 use dohle_seams::DiskFile;
 
 use crate::gaps::batch_headers;
@@ -24,6 +26,8 @@ pub struct Chunk {
     next_offset: Offset,
     /// The base offsets and positions of some batches.
     index: Vec<(Offset, u64)>,
+    /// The checksum of the bytes from each entry of the index to the next. It also covers the headers of the batches.
+    checksums: Vec<u32>,
 }
 
 impl Chunk {
@@ -35,6 +39,7 @@ impl Chunk {
             size_bytes: 0,
             next_offset: Offset(0),
             index: Vec::new(),
+            checksums: Vec::new(),
         };
 
         for header in batch_headers(batches) {
@@ -51,7 +56,47 @@ impl Chunk {
             chunk.next_offset = Offset(header.last_offset().saturating_add(1));
         }
 
+        let checksum = |entry| {
+            let bytes = chunk.bytes_of(entry);
+            crc32c(&batches[bytes.start as usize..bytes.end as usize])
+        };
+        chunk.checksums = (0..chunk.index.len()).map(checksum).collect();
+
         chunk
+    }
+
+    /// The positions from an entry of the index to the next.
+    fn bytes_of(&self, entry: usize) -> Range<u64> {
+        let end = self
+            .index
+            .get(entry + 1)
+            .map_or(self.size_bytes, |(_, position)| *position);
+        self.index[entry].1..end
+    }
+
+    /// Checks that the file still has the downloaded bytes for these offsets.
+    pub(super) fn verify(&self, offsets: Range<Offset>, waiting: Waiting) -> io::Result<()> {
+        let first = self
+            .index
+            .partition_point(|(base, _)| *base <= offsets.start);
+        let end = self.index.partition_point(|(base, _)| *base < offsets.end);
+
+        for entry in first.saturating_sub(1)..end {
+            let bytes = self.bytes_of(entry);
+            let size_bytes = (bytes.end - bytes.start) as usize;
+            if waiting == Waiting::Never && !self.file.is_in_memory(bytes.start, size_bytes) {
+                return Err(io::ErrorKind::WouldBlock.into());
+            }
+
+            if crc32c(&self.file.read_region(bytes.start, size_bytes)?) != self.checksums[entry] {
+                return Err(io::Error::new(
+                    io::ErrorKind::InvalidData,
+                    "the file has changed",
+                ));
+            }
+        }
+
+        Ok(())
     }
 
     /// The first batch whose last offset is at least `offset`, and whose largest timestamp is at least `timestamp`.
@@ -86,6 +131,54 @@ impl Chunk {
             Err(io::ErrorKind::InvalidData.into())
         } else {
             Ok(None)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use dohle_protocol::record_batch::{BatchBuilder, BatchHeader};
+    use dohle_seams::simulated::SimulatedDisk;
+    use dohle_seams::{Disk, OpenMode};
+
+    use super::*;
+
+    #[test]
+    fn each_changed_byte_of_a_header_fails_the_offsets_near_it_and_no_others() {
+        let batch = |offset| {
+            let mut builder = BatchBuilder::default();
+            builder.record(1, None, Some(&[0; INDEX_INTERVAL_BYTES as usize]), &[]);
+            let bytes = builder.build();
+            let prefix = BatchHeader::decode(&bytes)
+                .unwrap()
+                .patched_prefix(offset, 0);
+            [&prefix, &bytes[BatchHeader::PREFIX_BYTES..]].concat()
+        };
+        let batches = [0, 1, 2].map(batch).concat();
+        let second = batches.len() / 3;
+
+        for position in second..=second + BatchHeader::SIZE_BYTES {
+            let mut damaged = batches.clone();
+            damaged[position] ^= 1;
+            let file = SimulatedDisk::new(1)
+                .open(Path::new("/chunk"), OpenMode::CreateNew)
+                .unwrap();
+            file.write_vectored_at(&[io::IoSlice::new(&damaged)], 0)
+                .unwrap();
+
+            let chunk = Chunk::new(&batches, file);
+            let is_intact = |offset| {
+                chunk
+                    .verify(Offset(offset)..Offset(offset + 1), Waiting::ForDisk)
+                    .is_ok()
+            };
+            assert_eq!(
+                [0, 1, 2].map(is_intact),
+                [true, false, true],
+                "byte {position}"
+            );
         }
     }
 }

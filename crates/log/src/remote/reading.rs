@@ -32,6 +32,24 @@ impl LogReader {
         ReadError::of_chunk(error)
     }
 
+    /// Verifies the downloaded copy of these offsets, as far as they are in one chunk. A damaged chunk is downloaded
+    /// again.
+    pub(crate) fn verify_download(
+        &self,
+        offsets: Range<Offset>,
+        waiting: Waiting,
+    ) -> Result<(), ReadError> {
+        let local_base = self.first_base_offset();
+        if !(self.log_start_offset()..local_base).contains(&offsets.start) {
+            return Ok(());
+        }
+
+        let (chunk, _) = self.remote_log()?.chunk(offsets.start, local_base)?;
+        chunk
+            .verify(offsets, waiting)
+            .map_err(|error| self.chunk_error(&chunk, error))
+    }
+
     /// Returns the wanted batches of one chunk, and an offset above all of their records. Continues with a later offset
     /// instead if there is no such batch before `local_base`: the topic may have been compacted once.
     pub(crate) fn remote_slice(

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dohle_model::{Offset, PartitionIndex, TopicId, Uuid};
+use dohle_model::{LeaderEpoch, Offset, PartitionIndex, TopicId, Uuid};
 use dohle_protocol::mirrors::{MirrorState, Truncation};
 use dohle_protocol::records::metadata::mirror_record::{
     ConfigEntry, CopyEntry, FailureEntry, MirrorEntry, ReadOnlyEntry, TopicEntry, TruncationEntry,
@@ -96,6 +96,7 @@ fn everything() -> MirrorRecord {
             state: 1,
             source_cluster_id: "s".to_owned(),
             configs,
+            unchecked_topics: Some("t".to_owned()),
         }],
         failures: vec![FailureEntry {
             topic_id: ID.0,
@@ -108,6 +109,7 @@ fn everything() -> MirrorRecord {
             partition_index: 0,
             end_offset: 5,
             at_ms: 0,
+            leader_epoch: 3,
         }],
         copies: vec![CopyEntry {
             mirror_name: "m".to_owned(),
@@ -177,6 +179,7 @@ fn no_truncation_is_forgotten_however_many_follow() {
     for truncation in ends.zip(1..).map(|(end, at_ms)| Truncation {
         end: Offset(end),
         at_ms,
+        leader_epoch: LeaderEpoch(1),
     }) {
         let delta = apply(&image, truncation_record(ID, key.1, truncation)).unwrap();
         assert_eq!(delta.new_truncations(), [(key, vec![truncation])].into());
@@ -187,6 +190,25 @@ fn no_truncation_is_forgotten_however_many_follow() {
     let ends = [0, 1, 15, 17, 21, 22]
         .map(|at_ms| Truncation::end_since(truncations, at_ms).map(|end| end.0));
     assert_eq!(ends, [Some(5), Some(5), Some(24), Some(25), Some(25), None]);
+}
+
+#[test]
+fn truncation_gives_up_only_the_records_of_earlier_leader_epochs() {
+    let image = apply(&cluster(2), everything()).unwrap().to;
+    let end = |epoch| {
+        image
+            .mirrors()
+            .truncated_end((ID, PartitionIndex(0)), LeaderEpoch(epoch))
+    };
+    assert_eq!([end(2), end(3)], [Some(Offset(5)), None]);
+}
+
+#[test]
+fn waiver_for_topics_is_a_setting_that_earlier_releases_do_not_see() {
+    let image = apply(&cluster(2), everything()).unwrap().to;
+    let mirror = image.mirrors().get("m").unwrap();
+    assert_eq!(mirror.configs["mirror.delete.retention.check.exclude"], "t");
+    assert_eq!([mirror.to_entry()], *everything().mirrors);
 }
 
 #[test]

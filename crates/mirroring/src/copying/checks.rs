@@ -2,14 +2,9 @@
 //! here has an effect.
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 
-use std::ops::Range;
-
-use dohle_log::{
-    BatchDamage, JudgedBatch, Verdict, batch_headers, judge_batches, judge_headers,
-    shows_compaction,
-};
+use dohle_log::{BatchDamage, JudgedBatch, Verdict, judge_batches, judge_headers};
 use dohle_model::{LeaderEpoch, Offset};
 use dohle_protocol::mirrors::MirrorFailureCause;
 use dohle_protocol::record_batch::{BatchError, BatchHeader, crc_is_right};
@@ -122,8 +117,8 @@ impl Failure {
 
         let message = format!(
             "The source returns no records for the offsets {end} to {}, so it may hide a damaged batch, or have lost a \
-             segment.{consequence} If it has compacted the topic, set mirror.delete.retention.check.enable=false until \
-             the mirror has caught up, and resume it.",
+             segment.{consequence} If it has compacted the topic, name that in mirror.delete.retention.check.exclude \
+             until it has caught up, and resume it.",
             next.0 - 1
         );
 
@@ -385,34 +380,6 @@ fn obstacle_of(
     } else {
         None
     }
-}
-
-/// The offsets that `batches` leave out, if they follow a log that ends at `end`.
-pub(super) fn gaps(batches: &[u8], mut end: Offset) -> impl Iterator<Item = Range<Offset>> {
-    batch_headers(batches).filter_map(move |header| {
-        let gap = end..Offset(header.base_offset);
-        end = Offset(header.last_offset() + 1);
-        (!gap.is_empty()).then_some(gap)
-    })
-}
-
-/// Whether compaction has made the gaps of `batches`. Damage leaves only one in a response.
-pub(super) fn looks_compacted(batches: &[u8], end: Offset) -> bool {
-    shows_compaction(batches) || gaps(batches, end).nth(1).is_some()
-}
-
-/// The first of `batches` that leaves a gap, with its position, if they follow a log that ends at `end`.
-pub(super) fn batch_after_gap(batches: &[u8], mut end: Offset) -> Option<(usize, BatchHeader)> {
-    let mut position = 0;
-    for header in batch_headers(batches) {
-        if header.base_offset > end.0 {
-            return Some((position, header));
-        }
-        position += header.size_bytes();
-        end = Offset(header.last_offset() + 1);
-    }
-
-    None
 }
 
 /// The offset after the old messages at the start of `bytes`. A compressed one has the offset of its last record.

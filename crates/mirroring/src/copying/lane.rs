@@ -3,6 +3,7 @@
 
 mod appending;
 mod comparing;
+mod explaining;
 mod pacing;
 mod probing;
 mod skipping;
@@ -18,15 +19,15 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::FetchRequest;
 use dohle_protocol::messages::fetch_request::FetchPartition;
 use dohle_protocol::messages::update_mirror_request::FailedPartition;
-use dohle_protocol::record_batch::BatchHeader;
 use dohle_replication::{FetchSession, MirrorError, PartitionKey};
 use dohle_seams::Backoff;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use self::pacing::FetchSize;
+use self::pacing::{FetchSize, ResponseSize};
 use super::checks::Failure;
 use super::progress::Problem;
+use super::response::{Expectation, RawHeader};
 use super::{LedPartition, Shared};
 use crate::source::{SourceCluster, SourceConnection, SourceError};
 
@@ -86,16 +87,11 @@ impl From<MirrorError> for CopyError {
 struct Cursor {
     /// The end of the partition's log.
     end: Offset,
-    /// The log's last batch, until the source has returned the same.
-    unconfirmed: Option<BatchHeader>,
+    expectation: Expectation,
     /// The source's log start offset and high watermark in the last response since the partition entered the session.
     source_offsets: Option<Range<Offset>>,
     /// An earlier end that is not committed yet, and the bytes after it.
     uncommitted: (Offset, usize),
-    /// The start of the source, if it lies beyond the end and the log keeps its records. Fetches continue there.
-    gap_end: Option<Offset>,
-    /// The header of a batch after a gap, until the source has returned the same for the last offset that it claims.
-    doubted: Option<[u8; BatchHeader::SIZE_BYTES]>,
 }
 
 /// The state of a partition in its lane.
@@ -110,7 +106,7 @@ struct LanePartition {
     /// The end of the log at the last sweep, if the source had more then.
     behind_at: Option<Offset>,
     /// The header of the last batch that the source has not returned for the offsets that it claims.
-    misplaced: Option<[u8; BatchHeader::SIZE_BYTES]>,
+    misplaced: Option<RawHeader>,
 }
 
 pub(super) struct Lane {
@@ -130,6 +126,7 @@ pub(super) struct Lane {
     session: FetchSession<(LeaderEpoch, Offset, i32)>,
     /// Whether partitions have left the session since the last fetch, which the source does not know yet.
     has_departures: bool,
+    response_size: ResponseSize,
     /// The number of fetches on this connection.
     fetches: usize,
     swept_at: Instant,
@@ -145,6 +142,7 @@ impl Lane {
         assignment: watch::Receiver<Assignment>,
     ) -> Self {
         Self {
+            response_size: ResponseSize::new(source.config().fetch_max_bytes),
             shared,
             source,
             leader,
@@ -350,11 +348,10 @@ impl Lane {
     }
 
     fn fetch_request(&mut self, until: Instant) -> FetchRequest {
-        let config = self.source.config();
         let shared = &self.shared;
         let lanes = shared.lane_count.load(Ordering::Relaxed)
             * shared.image.load().mirrors().all().count().max(1);
-        let rate = usize::try_from(config.throttled_rate).unwrap_or(usize::MAX);
+        let rate = usize::try_from(self.source.config().throttled_rate).unwrap_or(usize::MAX);
         let share_bytes = shared.fetches_bytes.unwrap_or(FETCHES_BYTES).min(rate) / lanes;
 
         let mut request = FetchRequest {
@@ -362,7 +359,7 @@ impl Lane {
             min_bytes: 1,
             max_bytes: i32::try_from(share_bytes.max(1))
                 .unwrap_or(i32::MAX)
-                .min(config.fetch_max_bytes),
+                .min(self.response_size.bytes()),
             ..FetchRequest::default()
         };
 
@@ -411,10 +408,12 @@ impl Lane {
         self.has_departures = false;
 
         // Unless the fetch was refused, a partition that the response leaves out has not changed.
-        let is_refused = !self.session.on_response(&response)
-            || (response.throttle_time_ms > 0 && response.responses.is_empty());
+        let is_over_quota = response.throttle_time_ms > 0 && response.responses.is_empty();
+        let is_refused = !self.session.on_response(&response) || is_over_quota;
 
         let now = Instant::now();
+        self.response_size.on_response(is_over_quota, now);
+
         let mut size_bytes = 0;
         let mut has_moved = false;
         for topic in response.responses {

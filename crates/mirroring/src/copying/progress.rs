@@ -1,5 +1,6 @@
 //! What a leader has learnt about the source of its partition. Nothing here has an effect.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use dohle_model::Offset;
@@ -27,6 +28,10 @@ pub struct PartitionStatus {
     pub problem: Option<String>,
     /// Whether the source lacks the partition, or has another topic of this name.
     pub is_topic_deleted: bool,
+    /// The number of gaps that this leader has copied, although the topic is not compacted.
+    pub gap_count: u64,
+    /// The offsets of the first of these gaps.
+    pub first_gap: Option<Range<Offset>>,
 }
 
 /// Why a partition is not copied, although no failure is stored.
@@ -61,9 +66,9 @@ pub(super) struct Progress {
     /// A log start offset of the source, and since when it is known.
     pending_start: Option<(Offset, Instant)>,
     pub(super) problem: Option<Problem>,
-    /// The number of gaps of the source that have been logged.
-    pub(super) logged_gaps: usize,
-    /// Whether fetched records have shown that the source has once compacted this partition.
+    gap_count: u64,
+    first_gap: Option<Range<Offset>>,
+    /// Whether fetched records have shown compaction since the log has last reached the end of the source.
     pub(super) has_seen_compaction: bool,
 }
 
@@ -98,6 +103,7 @@ impl Progress {
         if end >= source_end {
             self.complete_at = Some(sent_at);
             self.target = None;
+            self.has_seen_compaction = false;
             return;
         }
 
@@ -114,6 +120,13 @@ impl Progress {
                  has compacted the end of this one away, write one more record there."
             )));
         }
+    }
+
+    /// Notes a gap that the log has taken, and returns the number of such gaps.
+    pub(super) fn note_gap(&mut self, gap: Range<Offset>) -> u64 {
+        self.first_gap.get_or_insert(gap);
+        self.gap_count += 1;
+        self.gap_count
     }
 
     /// The log start offset to adopt now, given a `start` of the source that is above the own one.
@@ -156,6 +169,8 @@ impl Progress {
                 }
             }),
             is_topic_deleted: self.problem == Some(Problem::TopicDeleted),
+            gap_count: self.gap_count,
+            first_gap: self.first_gap.clone(),
         }
     }
 }

@@ -129,6 +129,12 @@ impl MirrorManager {
                 described.lag_ms = status.lag.map_or(-1, milliseconds);
                 described.contact_age_ms = age_ms(status.confirmed_at);
 
+                if let Some(first) = status.first_gap {
+                    described.gap_count = i64::try_from(status.gap_count).unwrap_or(i64::MAX);
+                    described.first_gap_start = first.start.0;
+                    described.first_gap_end = first.end.0;
+                }
+
                 // What was wrong before a pause or a stop is no longer checked.
                 if image.mirrors().topic(topic.id)?.state == MirrorState::Mirroring {
                     described.problem = status.problem;

@@ -14,7 +14,7 @@ const TEXT_BYTES_MAX: usize = 16 << 20;
 const EFFORT_FACTOR: usize = 10;
 
 /// One name, or all with a prefix. The prefix of `*` is empty.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Names<'a> {
     pub(super) start: &'a str,
     pub(super) is_prefix: bool,
@@ -133,6 +133,16 @@ impl<'a> WantedAcls<'a> {
             stored,
             offered: Volume::default(),
         }
+    }
+
+    /// Inserts an ACL that this cluster already has, and lets it follow the source if it fits.
+    pub(super) fn adopt(&mut self, acl: &Acl) -> Result<(), SyncError> {
+        self.insert(acl.clone())?;
+
+        if self.acls.contains(acl) {
+            self.adopted.insert(acl.clone());
+        }
+        Ok(())
     }
 
     pub(super) fn insert(&mut self, acl: Acl) -> Result<(), SyncError> {

@@ -46,7 +46,7 @@ struct StoredTails {
 }
 
 impl StoredTails {
-    async fn read(store: &Store, out: &mut dyn Write) -> anyhow::Result<Self> {
+    async fn read(store: &Store, image: &Image, out: &mut dyn Write) -> anyhow::Result<Self> {
         let read = |key: String| async move {
             let without_batches = |tail| Tail {
                 batches: Default::default(),
@@ -55,9 +55,12 @@ impl StoredTails {
 
             match store.tails(&key).await {
                 Err(TieringError::Bucket(error)) => Err(error),
-                found => {
-                    Ok(found.map(|tails| Vec::from_iter(tails.into_iter().map(without_batches))))
-                }
+                found => Ok(found.map(|tails| {
+                    let valid = tails
+                        .into_iter()
+                        .filter_map(|tail| tail.without_given_up(image));
+                    Vec::from_iter(valid.map(without_batches))
+                })),
             }
         };
 
@@ -114,7 +117,7 @@ impl Plan {
             .await
             .context("cannot read the backup of the metadata")?;
         let store = &source.store();
-        let tails = StoredTails::read(store, out).await?;
+        let tails = StoredTails::read(store, &image, out).await?;
 
         let compacted = image
             .topics()

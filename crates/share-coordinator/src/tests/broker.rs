@@ -124,6 +124,7 @@ impl Broker {
             vec![Truncation {
                 end: Offset(end),
                 at_ms: 1 << 50,
+                leader_epoch: LeaderEpoch(1),
             }],
         );
 

@@ -4,7 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use dohle_metadata::joining::is_tiered;
 use dohle_model::{BrokerId, Offset};
@@ -19,8 +18,6 @@ use crate::removal::BucketRemoval;
 use crate::services::{Services, TieredReplica};
 use crate::store::Store;
 
-/// Stands for `remote.log.copy.max.age.ms` if there is no such limit, because there may have been one.
-const USUAL_AGE_MAX: Duration = Duration::from_mins(15);
 /// The number of failed passes in a row that make a finding.
 const LASTING_FAILURES: u32 = 2;
 
@@ -37,7 +34,8 @@ pub(crate) struct TailObjects {
 
 /// Runs until the manager is dropped.
 pub(crate) async fn keep_collecting(manager: Weak<RemoteLogManager>, services: Arc<Services>) {
-    let age_max = services.config().copy_max_age.unwrap_or(USUAL_AGE_MAX);
+    // Without a limit, there may still be tails from a time with one.
+    let age_max = services.copy_max_age_or_default();
     let lifetime = tail_lifetime(age_max);
     let mut delay = age_max;
     let mut failures = 0;
@@ -176,7 +174,11 @@ impl Pass<'_> {
         let count = tails.len();
         let mut needed = Vec::new();
         let mut result = Ok(());
-        for tail in tails {
+        let image = services.image.load_full();
+        for tail in tails
+            .into_iter()
+            .filter_map(|tail| tail.without_given_up(&image))
+        {
             let obsolete_end = self.obsolete_end(tail.partition).await;
             let is_obsolete = obsolete_end
                 .as_ref()

@@ -112,7 +112,11 @@ async fn pass(
             other => other?,
         };
 
-        for tail in tails {
+        let image = services.image.load_full();
+        for tail in tails
+            .into_iter()
+            .filter_map(|tail| tail.without_given_up(&image))
+        {
             let Some(request) = requests
                 .get_mut(&tail.partition)
                 .filter(|it| tail.offsets.end > it.from)

@@ -148,7 +148,7 @@ async fn upload(
     );
     services.tails.lock().written.insert(key);
 
-    let now_ms = services.environment.clock.now_ms();
+    let now_ms = services.uptime_ms();
     for (replica, tail) in replicas.iter().zip(&tails) {
         replica.count(RemoteCount::CopyBytes, tail.batches.len());
         replica.progress.lock().note_tail(tail, now_ms);
@@ -166,7 +166,6 @@ impl TieredReplica {
         let committed_end = partition.high_watermark();
         let progress = self.progress.lock();
         progress.may_share
-            && progress.pending_age(committed_end, self.services.environment.clock.now_ms())
-                >= Some(age)
+            && progress.pending_age(committed_end, self.services.uptime_ms()) >= Some(age)
     }
 }

@@ -3,11 +3,13 @@
 //! A backup has a manifest, segments and tails like a tiered log, but only a restore reads it. It begins with the whole
 //! log at one moment, and continues with *all* later records. If compaction has removed any of those, that may have
 //! been a tombstone or a marker, so the leader makes a new backup. It also does once most of the backup is obsolete.
+//!
+//! Compaction waits for the uploads to avoid that, but only until they are overdue.
 
 use dohle_log::LogSnapshot;
-use dohle_model::Offset;
 
 use super::leading::Leadership;
+use super::progress::CompactionHold;
 use super::{Backlog, ReplicaTask};
 use crate::error::TieringError;
 use crate::manifest::{Manifest, RemoteSegment, Retention};
@@ -25,6 +27,8 @@ pub(super) enum NewBackup {
     UnderWay {
         snapshot: Box<LogSnapshot>,
         uploaded: Vec<RemoteSegment>,
+        /// When the snapshot was taken, in milliseconds of the broker's uptime.
+        since_ms: i64,
     },
 }
 
@@ -41,13 +45,14 @@ impl ReplicaTask {
         leadership: &mut Leadership,
     ) -> Result<Backlog, TieringError> {
         let result = self.advance_backup(leadership).await;
-        // Compaction that overtakes the uploads costs a new backup, but a disk must not fill up for that.
-        let compactable_end = match leadership.new_backup {
-            _ if result.is_err() => None,
-            NewBackup::Unneeded => leadership.summary().ok().map(|summary| summary.offsets.end),
-            NewBackup::Needed | NewBackup::UnderWay { .. } => Some(Offset(0)),
+
+        let hold = match leadership.new_backup {
+            _ if result.is_err() => CompactionHold::None,
+            NewBackup::Unneeded => CompactionHold::PendingRecords,
+            NewBackup::Needed => CompactionHold::None,
+            NewBackup::UnderWay { since_ms, .. } => CompactionHold::WholeLog { since_ms },
         };
-        self.replica.progress.lock().compactable_end = compactable_end;
+        self.replica.progress.lock().compaction_hold = hold;
 
         result
     }
@@ -55,6 +60,14 @@ impl ReplicaTask {
     async fn advance_backup(&self, leadership: &mut Leadership) -> Result<Backlog, TieringError> {
         if !leadership.has_claim() {
             self.claim_backup(leadership).await?;
+        }
+
+        // Compaction may overtake one attempt after the other, and each leaves objects. A failure to delete them has
+        // its own finding, and must not hold up the next attempt.
+        if matches!(leadership.new_backup, NewBackup::Needed)
+            && self.delete_garbage(leadership).await == Ok(Backlog::More)
+        {
+            return Ok(Backlog::More);
         }
 
         if !matches!(leadership.new_backup, NewBackup::Unneeded) {
@@ -123,6 +136,15 @@ impl ReplicaTask {
 
         self.begin_claim(leadership, &manifest)?;
 
+        let topic_partition = self.partition.topic_partition();
+        if leadership.duty == Duty::Backup && version.is_none() && topic_partition.partition.0 == 0
+        {
+            tracing::info!(
+                topic = %topic_partition.topic,
+                "backing up a compacted topic to the bucket, because remote.log.backup.topics selects it"
+            );
+        }
+
         let log = self.local_log(leadership)?;
         if leadership.new_backup.is_listed_in(&manifest) {
             leadership.new_backup = NewBackup::Unneeded;
@@ -176,13 +198,17 @@ impl ReplicaTask {
         let reader = self.partition.reader();
         self.replica.progress.lock().may_share = false;
 
-        let NewBackup::UnderWay { snapshot, uploaded } = &leadership.new_backup else {
+        let NewBackup::UnderWay {
+            snapshot, uploaded, ..
+        } = &leadership.new_backup
+        else {
             self.note_log_end();
 
             let snapshot = self.on_disk(|partition| partition.log_snapshot()).await?;
             leadership.new_backup = NewBackup::UnderWay {
                 snapshot: Box::new(snapshot),
                 uploaded: Vec::new(),
+                since_ms: self.replica.services.uptime_ms(),
             };
             return Ok(Backlog::More);
         };

@@ -1,4 +1,5 @@
-//! How far a leader has got, and how long its other records have been waiting.
+//! How far a leader has got, and how long its other records have been waiting. All times are milliseconds of the
+//! broker's uptime, and those before its start are negative.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -18,8 +19,20 @@ const SAMPLES_MAX: usize = 64;
 #[derive(Clone, Copy, Debug)]
 struct UploadedTails {
     end: Offset,
-    /// A time before which the oldest of these records was not appended, in milliseconds since 1970.
+    /// A time before which the oldest of these records was not appended.
     since_ms: i64,
+}
+
+/// What compaction leaves alone for the sake of the backup. A backup that it overtakes has to be made again.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) enum CompactionHold {
+    /// The partition has no backup, or its uploads fail.
+    #[default]
+    None,
+    /// The records that the backup has yet to get.
+    PendingRecords,
+    /// The whole log, of which a new backup has been under way since this time.
+    WholeLog { since_ms: i64 },
 }
 
 /// What the task of a replica shows to others.
@@ -42,8 +55,7 @@ pub(crate) struct Progress {
     /// Whether the upload of tails has found the next records unreadable, or with a gap.
     pub(super) has_unfit_tail: bool,
     tails: Option<UploadedTails>,
-    /// The offset from which on compaction waits for the backup, while that makes progress.
-    pub(crate) compactable_end: Option<Offset>,
+    pub(super) compaction_hold: CompactionHold,
     /// Offsets, each with a time before which it was not appended. Producers' timestamps may be anything.
     samples: VecDeque<(Offset, i64)>,
 }
@@ -67,6 +79,25 @@ impl Progress {
             .or(self.problem.as_ref())
             .or(self.deletion_problem.as_ref())
             .cloned()
+    }
+
+    /// The offset from which on compaction waits for the backup. It waits for no backup that is older than `age_max`.
+    pub(crate) fn compactable_end(
+        &self,
+        log_end: Offset,
+        now_ms: i64,
+        age_max: Duration,
+    ) -> Option<Offset> {
+        let (end, age) = match self.compaction_hold {
+            CompactionHold::None => return None,
+            CompactionHold::PendingRecords => (
+                self.remote.as_ref()?.offsets.end,
+                self.pending_age(log_end, now_ms)?,
+            ),
+            CompactionHold::WholeLog { since_ms } => (Offset(0), time_between(since_ms, now_ms)),
+        };
+
+        (age <= age_max).then_some(end)
     }
 
     /// The offset after the records that are in listed segments or in tails.
@@ -121,14 +152,6 @@ impl Progress {
     }
 
     pub(super) fn note_log_end(&mut self, end: Offset, now_ms: i64) {
-        // If the clock was set back, records would not age until it had caught up.
-        for (_, at_ms) in &mut self.samples {
-            *at_ms = now_ms.min(*at_ms);
-        }
-        if let Some(tails) = &mut self.tails {
-            tails.since_ms = now_ms.min(tails.since_ms);
-        }
-
         self.samples.pop_back_if(|(last, _)| *last >= end);
 
         let uploaded_end = self.uploaded_end().unwrap_or(Offset(0));
@@ -145,10 +168,10 @@ impl Progress {
     }
 
     /// Dates a record from before all samples.
-    pub(super) fn note_inherited(&mut self, offset: Offset, timestamp: Option<i64>) {
+    pub(super) fn note_inherited(&mut self, offset: Offset, appended_ms: Option<i64>) {
         if let Some((_, first_ms)) = self.samples.front().copied() {
             self.samples
-                .push_front((offset, timestamp.unwrap_or(first_ms).min(first_ms)));
+                .push_front((offset, appended_ms.unwrap_or(first_ms).min(first_ms)));
         }
     }
 
@@ -178,12 +201,35 @@ fn time_between(since_ms: i64, now_ms: i64) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::manifest::Manifest;
 
     #[test]
-    fn records_go_on_aging_after_the_clock_was_set_back() {
+    fn compaction_waits_only_for_a_backup_that_is_not_overdue() {
+        let age_max = Duration::from_secs(1);
+        let manifest = Manifest {
+            offsets: Offset(0)..Offset(5),
+            ..Manifest::default()
+        };
         let mut progress = Progress::default();
-        progress.note_log_end(Offset(0), 9_000_000);
-        progress.note_log_end(Offset(1), 1000);
-        assert_eq!(progress.samples, [(Offset(0), 1000), (Offset(1), 1000)]);
+        progress.note_manifest(manifest.summary());
+        progress.note_log_end(Offset(5), 2000);
+
+        for (hold, log_end, now_ms, expected) in [
+            (CompactionHold::None, 9, 2000, None),
+            (CompactionHold::PendingRecords, 9, 3000, Some(5)),
+            (CompactionHold::PendingRecords, 9, 3001, None),
+            (CompactionHold::PendingRecords, 5, 9000, Some(5)),
+            (
+                CompactionHold::WholeLog { since_ms: 8000 },
+                9,
+                9000,
+                Some(0),
+            ),
+            (CompactionHold::WholeLog { since_ms: 8000 }, 9, 9001, None),
+        ] {
+            progress.compaction_hold = hold;
+            let end = progress.compactable_end(Offset(log_end), now_ms, age_max);
+            assert_eq!(end, expected.map(Offset), "{hold:?} at {now_ms}");
+        }
     }
 }

@@ -3,6 +3,8 @@
 //! A tiered log continues after the remote segments, and a compacted one is replaced by its backup. Both then get the
 //! tails that follow.
 
+use std::pin::pin;
+
 use bytes::Bytes;
 use dohle_bucket::BucketError;
 use dohle_log::LogState;
@@ -126,20 +128,18 @@ impl ReplicaTask {
         wait: &Restoration,
         request: impl Future<Output = Result<T, TieringError>>,
     ) -> Result<T, TieringError> {
-        if !self.may_give_up(wait) {
-            return request.await;
+        let mut request = pin!(request);
+        loop {
+            if let Ok(result) = timeout(RESTORING_DELAY_MAX, &mut request).await {
+                return result;
+            }
+
+            // The limit may pass, or be set, while the request waits for its turn or for a bucket that is silent.
+            if self.may_give_up(wait) {
+                let slow = format!("the bucket takes more than {RESTORING_DELAY_MAX:?}");
+                return Err(BucketError::Unavailable(slow).into());
+            }
         }
-
-        let slow = || {
-            BucketError::Unavailable(format!(
-                "the bucket takes more than {RESTORING_DELAY_MAX:?}"
-            ))
-            .into()
-        };
-
-        timeout(RESTORING_DELAY_MAX, request)
-            .await
-            .unwrap_or_else(|_| Err(slow()))
     }
 
     /// Warns if the log has continued after records under a foreign token. Older disks and a copy that has won look the

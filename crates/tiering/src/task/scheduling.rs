@@ -29,7 +29,7 @@ pub(super) struct UnreadableSegment {
 
 impl ReplicaTask {
     pub(super) fn note_log_end(&self) {
-        let now_ms = self.now_ms();
+        let now_ms = self.replica.services.uptime_ms();
         self.replica
             .progress
             .lock()
@@ -73,12 +73,16 @@ impl ReplicaTask {
     async fn date_inherited_records(&self, next: Offset) -> Result<(), TieringError> {
         let log_end = self.partition.reader().log_end_offset();
         let progress = &self.replica.progress;
-        let pending_age = progress.lock().pending_age(log_end, self.now_ms());
+        let services = &self.replica.services;
+        let pending_age = progress.lock().pending_age(log_end, services.uptime_ms());
         if pending_age.is_none() {
             let timestamp = self
                 .on_disk(move |partition| Ok(partition.reader().timestamp_at(next)))
                 .await?;
-            progress.lock().note_inherited(next, timestamp);
+
+            let started_ms = services.timestamp_ms() - services.uptime_ms();
+            let appended_ms = timestamp.map(|timestamp| timestamp.saturating_sub(started_ms));
+            progress.lock().note_inherited(next, appended_ms);
         }
 
         Ok(())
@@ -101,7 +105,7 @@ impl ReplicaTask {
         let is_small = reader.local_tail(summary.offsets.end).size_bytes < TAIL_BYTES_MAX;
         let is_fit = age_max.is_some() && services.guards_bucket() && can_be_continued && is_small;
 
-        let now_ms = self.now_ms();
+        let now_ms = services.uptime_ms();
         let mut progress = self.replica.progress.lock();
         progress.may_share = is_fit && !progress.has_unfit_tail;
 

@@ -35,7 +35,7 @@ pub(super) async fn list(admin: &Admin, is_json: bool) -> Ended {
 
     let rows = mirrors.by_name.values().map(|mirror| {
         let is_stopped = mirror.state == Some(MirrorState::Stopped);
-        let [records, time, _] = lag_cells(mirror.lag(), !is_stopped);
+        let [records, time, _] = lag_cells(mirror.lag());
         [
             mirror.name.clone(),
             mirror.state_name().to_owned(),
@@ -196,7 +196,7 @@ fn show_heading(mirror: &MirrorDescription) -> io::Result<()> {
 
 fn show_topics(topics: &BTreeMap<String, MirroredTopic>) -> io::Result<()> {
     let rows = topics.iter().map(|(name, topic)| {
-        let [records, time, contact] = lag_cells(topic.lag(), topic.follows_source());
+        let [records, time, contact] = lag_cells(topic.follows_source().then(|| topic.lag()));
         let failed = topic
             .partitions
             .values()
@@ -232,7 +232,7 @@ fn show_topics(topics: &BTreeMap<String, MirroredTopic>) -> io::Result<()> {
 fn show_partitions(topics: &BTreeMap<String, MirroredTopic>) -> io::Result<()> {
     let rows = topics.iter().flat_map(|(name, topic)| {
         topic.partitions.iter().map(move |(index, it)| {
-            let [records, time, contact] = lag_cells(it.lag(), topic.follows_source());
+            let [records, time, contact] = lag_cells(topic.follows_source().then(|| it.lag()));
             let state = if it.failure.is_some() {
                 "failed"
             } else {
@@ -266,10 +266,11 @@ fn show_partitions(topics: &BTreeMap<String, MirroredTopic>) -> io::Result<()> {
     )
 }
 
-fn lag_cells(lag: MirrorLag, follows_source: bool) -> [String; 3] {
-    if !follows_source {
+/// What no longer follows a source has no lag.
+fn lag_cells(lag: Option<MirrorLag>) -> [String; 3] {
+    let Some(lag) = lag else {
         return [NONE; 3].map(str::to_owned);
-    }
+    };
 
     [
         or_unknown(lag.records),

@@ -99,7 +99,7 @@ fn topics(topics: &BTreeMap<String, MirroredTopic>) -> Value {
             "partitions": Value::from_iter(topic.partitions.iter().map(partition)),
         });
 
-        with_lag(fields, topic.lag())
+        with_lag(fields, Some(topic.lag()))
     });
 
     topics.collect()
@@ -125,13 +125,13 @@ fn partition((index, partition): (&i32, &MirroredPartition)) -> Value {
         "failure": failure,
     });
 
-    with_lag(fields, partition.lag())
+    with_lag(fields, Some(partition.lag()))
 }
 
-fn with_lag(mut object: Value, lag: MirrorLag) -> Value {
-    object["lag_records"] = lag.records.into();
-    object["lag_ms"] = milliseconds(lag.time).into();
-    object["contact_age_ms"] = milliseconds(lag.contact_age).into();
+fn with_lag(mut object: Value, lag: Option<MirrorLag>) -> Value {
+    object["lag_records"] = lag.and_then(|lag| lag.records).into();
+    object["lag_ms"] = milliseconds(lag.and_then(|lag| lag.time)).into();
+    object["contact_age_ms"] = milliseconds(lag.and_then(|lag| lag.contact_age)).into();
     object
 }
 

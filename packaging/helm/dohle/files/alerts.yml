@@ -106,6 +106,11 @@ groups:
         for: 2m
         annotations:
           summary: "{{ $labels.instance }} cannot use the bucket: tiered topics fill its disks, and their old records may be unreadable"
+      - alert: PartitionsWaitForBucket
+        expr: sum by (job, topic) (dohle_remote_waiting_partitions) > 0
+        for: 30s
+        annotations:
+          summary: "{{ $value }} partitions of {{ $labels.topic }} can be neither written nor read: their leaders wait for the bucket"
       - alert: UploadsOverdue
         expr: sum by (job, topic) (dohle_remote_overdue_partitions) > 0
         for: 5m

@@ -18,7 +18,7 @@ const MISCHIEF: Duration = Duration::from_secs(20);
 pub(super) async fn run_clone(stage: &Stage<'_>) {
     let site = stage.home();
 
-    if !stage.guards_bucket() {
+    if !stage.scenario.guards_bucket() {
         return;
     }
 

@@ -14,7 +14,7 @@ use futures_util::future::join_all;
 use tokio::time::sleep;
 use tokio::{join, select};
 
-use super::{Operation, source_damage};
+use super::{Operation, acls, source_damage};
 use crate::application::{self, APPLICATION, Application, INPUT, bookmark};
 use crate::archive::ARCHIVE;
 use crate::model::{Origin, Reason};
@@ -52,7 +52,12 @@ pub(crate) async fn create(stage: &Stage<'_>, mirror: &Site<'_>) {
 
     let topics = topics(stage);
     let fetchers = mirror.pick(&["1", "2"]);
-    let included = format!("{},{}", topics.join(","), source_damage::TOPIC);
+    let included = format!(
+        "{},{},{}",
+        topics.join(","),
+        source_damage::TOPIC,
+        acls::INCLUDED
+    );
     let settings = [
         ("topics.include", &*included),
         ("mirror.num.replica.fetchers", fetchers),

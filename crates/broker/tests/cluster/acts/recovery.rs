@@ -43,7 +43,7 @@ pub(super) async fn recover(stage: &Stage<'_>, survivor: u8) {
 
     site.wait_until_running().await;
 
-    if stage.guards_bucket() {
+    if stage.scenario.guards_bucket() {
         // The surviving metadata may lack the last token.
         site.count(
             "claims of the bucket",

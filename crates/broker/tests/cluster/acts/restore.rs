@@ -39,7 +39,7 @@ impl Restore {
             .scenario
             .properties
             .contains_key("remote.log.copy.max.age.ms");
-        let state = if has_age_limit && stage.guards_bucket() {
+        let state = if has_age_limit && stage.scenario.guards_bucket() {
             Some(back_up_state(former).await)
         } else {
             None

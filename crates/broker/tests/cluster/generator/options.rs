@@ -239,8 +239,6 @@ impl Generator {
 
         scenario.mirror = Some(layout);
 
-        // A mirror takes the gaps of an aged log for damage, as `plans/failing/mirror_copies_old_gaps.plan` shows.
-        scenario.aged_without = None;
         scenario
             .clients
             .extend([Clients::Application, Clients::Workers]);
@@ -338,20 +336,19 @@ impl Generator {
         }
     }
 
-    /// Lets a mirror that is never stopped meet damage. A crash of the source would cut its log there.
-    pub(super) fn add_source_damage(&self, scenario: &mut Scenario) {
-        let mut faults = Vec::new();
-        for _ in 0..self.below(4) {
-            self.add(
-                &mut faults,
-                self.faults_of_a_site(scenario.mirror.unwrap(), true),
-            );
-        }
+    /// Lets a mirror that is never stopped meet changes of ACLs, and damage. A crash of the source would cut its log
+    /// there.
+    pub(super) fn add_changes_of_source(&self, scenario: &mut Scenario) {
+        let mirror = scenario.mirror.unwrap();
 
-        scenario.acts.push(Act {
-            operation: Operation::DamageSource,
-            faults,
-        });
+        for operation in [Operation::ChangeAcls, Operation::DamageSource] {
+            let mut faults = Vec::new();
+            for _ in 0..self.below(4) {
+                self.add(&mut faults, self.faults_of_a_site(mirror, true));
+            }
+
+            scenario.acts.push(Act { operation, faults });
+        }
     }
 
     /// Adds some of the operations that lose records or disks.

@@ -4,7 +4,7 @@ use dohle_protocol::mirrors::{MirrorFailureCause, MirrorOperation};
 
 use super::{COMPACTED, EVENTS, TOPIC, catch_up, mirror, unnoticed};
 use crate::site::damage::Wound;
-use crate::site::{ONE, THREE, simulate, until, wait_for};
+use crate::site::{ONE, Site, THREE, simulate, until, wait_for};
 use crate::transactional::Versions;
 
 #[test]
@@ -241,6 +241,49 @@ fn gap_of_a_topic_that_is_no_longer_compacted_is_copied() {
     });
 }
 
+/// Makes the source pass over a batch without an error, as Kafka does at once.
+async fn hide_batch(east: &Site<'_>, offset: i64) {
+    east.wound_at(1, EVENTS, offset, Wound::Flip(65));
+    east.check_now(1, TOPIC).await;
+    east.accept_loss(1, &east.wait_for_loss(1).await, false)
+        .await
+        .unwrap();
+}
+
+#[test]
+fn first_copy_names_a_gap_and_a_later_one_needs_a_waiver_for_its_topic() {
+    simulate(6, [ONE, ONE], async |east, west| {
+        east.create_topic(TOPIC, 1, &[]).await;
+        east.write(EVENTS, &["a", "b", "c"]).await;
+        hide_batch(east, 1).await;
+        catch_up(east, west).await;
+
+        let named = west.describe().await.topics.remove(0).partitions.remove(0);
+        assert_eq!(
+            (named.gap_count, named.first_gap_start, named.first_gap_end),
+            (1, 1, 2)
+        );
+
+        let hide = async {
+            east.write(EVENTS, &["d", "e", "f"]).await;
+            hide_batch(east, 4).await;
+        };
+        west.alter_mirror(&[("mirror.delete.retention.check.exclude", "other")])
+            .await;
+        unnoticed(east, west, true, hide).await;
+        west.wait_for_failure(MirrorFailureCause::Damaged).await;
+
+        west.alter_mirror(&[("mirror.delete.retention.check.exclude", TOPIC)])
+            .await;
+        west.resume().await;
+        wait_for(
+            async || west.read(EVENTS).await,
+            |log| log.values() == ["a", "c", "d", "f"],
+        )
+        .await;
+    });
+}
+
 #[test]
 fn gap_of_a_topic_that_was_never_compacted_fails_its_partition() {
     for has_open_transaction in [false, true] {
@@ -260,13 +303,7 @@ fn gap_of_a_topic_that_was_never_compacted_fails_its_partition() {
                 }
 
                 east.write(EVENTS, &["c", "d"]).await;
-
-                // The source then passes over this batch without an error, as Kafka does at once.
-                east.wound_at(1, EVENTS, 2, Wound::Flip(65));
-                east.check_now(1, TOPIC).await;
-                east.accept_loss(1, &east.wait_for_loss(1).await, false)
-                    .await
-                    .unwrap();
+                hide_batch(east, 2).await;
             };
 
             unnoticed(east, west, true, hide).await;

@@ -296,3 +296,36 @@ fn acls_follow_and_a_denied_client_stays_denied_at_every_step() {
         },
     );
 }
+
+#[test]
+fn copy_that_the_operator_sets_too_outlasts_the_source_and_does_not_return_after_its_removal() {
+    let layout = Layout {
+        properties: AUTHORIZER,
+        ..ONE
+    };
+
+    simulate(3, [layout; 2], async |east, west| {
+        let [kept, revoked, follows] = ["10.0.0.201", "10.0.0.202", "10.0.0.203"];
+        for host in ["*", kept, revoked, follows] {
+            add_acl(east, host, ALLOW).await;
+        }
+        set_quota(east, "client", Some(5.0)).await;
+        mirror(east, west, &[], &["a"]).await;
+
+        add_acl(west, kept, ALLOW).await;
+        add_acl(west, revoked, ALLOW).await;
+        remove_acl(west, revoked).await;
+        set_quota(west, "client", Some(5.0)).await;
+
+        set_quota(east, "client", None).await;
+        remove_acl(east, kept).await;
+        remove_acl(east, follows).await;
+        west.cut_over().await;
+
+        assert_eq!(hosts_with_acls(west).await, ["*", kept]);
+        let quotas = west
+            .call_any(1, &DescribeClientQuotasRequest::default())
+            .await;
+        assert_eq!(quotas.entries.unwrap().len(), 1);
+    });
+}

@@ -70,6 +70,12 @@ impl Progress<'_> {
                 .acts
                 .iter()
                 .any(|act| act.operation == Operation::FailOver),
+            // The mirror says which ACLs it narrows or leaves out.
+            Finding::Mirror(_) if finding.code() == FindingCode::MirrorWarnings => scenario
+                .acts
+                .iter()
+                .any(|act| act.operation == Operation::ChangeAcls),
+            _ if finding.code() == FindingCode::BucketUnguarded => !scenario.guards_bucket(),
             _ => is_provoked(finding),
         }
     }

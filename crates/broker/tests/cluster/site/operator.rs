@@ -14,6 +14,7 @@ use dohle_protocol::messages::{
     AlterMirrorRequest, CheckMirrorRequest, CheckMirrorResponse, ClaimBucketRequest,
     CreatePartitionsRequest, CutOverMirrorRequest, CutOverMirrorResponse, DeleteTopicsRequest,
     DescribeMirrorsRequest, DescribeMirrorsResponse, ElectLeadersRequest, UpdateFeaturesRequest,
+    UpdateFeaturesResponse,
 };
 use dohle_protocol::mirrors::{MirrorFailureCause, MirrorOperation, MirrorState};
 
@@ -201,24 +202,36 @@ impl Site<'_> {
 
     /// Upgrades or downgrades a feature.
     pub(crate) async fn set_feature(&self, name: &str, level: i16) {
+        until(async || succeeded(self.update_feature(name, level).await.error_code)).await;
+    }
+
+    /// Raises `dohle.version` for mirrors, unless a bucket has raised it further.
+    async fn allow_mirrors(&self) {
+        let update = async || self.update_feature(DOHLE_VERSION, MIRRORS_FROM).await;
+        wait_for(update, |response| {
+            let message = response.error_message.as_deref().unwrap_or_default();
+            response.error_code == 0 || message.contains("downgrade")
+        })
+        .await;
+    }
+
+    async fn update_feature(&self, name: &str, level: i16) -> UpdateFeaturesResponse {
         const SAFE_DOWNGRADE: i8 = 2;
 
-        let feature = name.to_owned();
         let upgrade_type = if level == 0 { SAFE_DOWNGRADE } else { 1 };
         let update = FeatureUpdateKey {
-            feature,
+            feature: name.to_owned(),
             max_version_level: level,
             upgrade_type,
             ..Default::default()
         };
 
-        let feature_updates = vec![update];
         let request = UpdateFeaturesRequest {
             timeout_ms: 1000,
-            feature_updates,
+            feature_updates: vec![update],
             validate_only: false,
         };
-        until(async || succeeded(self.call_any(2, &request).await.error_code)).await;
+        self.call_any(2, &request).await
     }
 
     async fn send_change(&self, request: &AlterMirrorRequest) -> Result<(), String> {
@@ -262,7 +275,7 @@ impl Site<'_> {
     }
 
     pub(crate) async fn create_mirror(&self, source: &Site<'_>, settings: Settings<'_>) {
-        self.set_feature(DOHLE_VERSION, MIRRORS_FROM).await;
+        self.allow_mirrors().await;
 
         let replicas = self.layout.nodes.to_string();
         let settings = [settings, &[("mirror.replication.factor", &replicas)]].concat();
@@ -283,7 +296,7 @@ impl Site<'_> {
     }
 
     pub(crate) async fn make_read_only(&self, topics: &[&str]) {
-        self.set_feature(DOHLE_VERSION, MIRRORS_FROM).await;
+        self.allow_mirrors().await;
 
         let topics = topics.iter().map(|name| AlteredTopic {
             name: (*name).to_owned(),
@@ -303,6 +316,36 @@ impl Site<'_> {
             .await;
         self.wait_for_topics(|topic| topic.state == MirrorState::Stopped.code())
             .await;
+    }
+
+    /// Stops one topic by force.
+    pub(crate) async fn fail_over_topic(&self, name: &str) {
+        let topic = AlteredTopic {
+            name: name.to_owned(),
+            ..Default::default()
+        };
+        let stop = AlterMirrorRequest {
+            topics: Some(vec![topic]),
+            ..request(MirrorOperation::ForceStop)
+        };
+
+        let attempt = async || (self.send_change(&stop).await, self.describe().await.topics);
+        let is_stopped =
+            |it: &DescribedTopic| it.name == name && it.state == MirrorState::Stopped.code();
+        let _ = wait_for(attempt, |(_, topics)| topics.iter().any(is_stopped)).await;
+    }
+
+    /// Changes settings of the mirror.
+    pub(crate) async fn alter_mirror(&self, settings: Settings<'_>) {
+        let configs = settings.iter().map(|(name, value)| AlteredConfig {
+            name: (*name).to_owned(),
+            value: Some((*value).to_owned()),
+        });
+        let change = AlterMirrorRequest {
+            configs: configs.collect(),
+            ..request(MirrorOperation::Alter)
+        };
+        until(async || self.send_change(&change).await).await;
     }
 
     pub(crate) async fn try_to_cut_over(&self) -> Answer<CutOverMirrorResponse> {
@@ -392,7 +435,7 @@ impl Site<'_> {
         may_truncate: bool,
         follows_retention: impl Fn(&str) -> bool,
     ) -> Vec<ReversibleTopic> {
-        self.set_feature(DOHLE_VERSION, MIRRORS_FROM).await;
+        self.allow_mirrors().await;
 
         let check = async || self.check_mirror(source, &[], true).await;
         let checked = wait_for(check, |it| it.reversible_topics.len() == topic_count)

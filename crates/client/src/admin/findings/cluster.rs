@@ -156,10 +156,10 @@ impl ClusterHealth {
         });
         findings.extend(stalled.map(Finding::AcksAllStalled));
 
-        findings.extend(
-            self.affected(|it| it.leader.is_none())
-                .map(Finding::NoLeader),
-        );
+        let leaderless = self.affected(|it| {
+            it.leader.is_none() && !self.remote_storage.is_waiting(&it.topic, it.index)
+        });
+        findings.extend(leaderless.map(Finding::NoLeader));
         findings.extend(
             self.affected(PartitionHealth::is_under_min_isr)
                 .map(Finding::UnderMinIsr),

@@ -99,11 +99,13 @@ finding_codes! {
     BucketNotSet = "bucket-not-set", Critical, FailsAndWaits;
     BucketPartlySet = "bucket-partly-set", Warning, Fails;
     BucketUnusable = "bucket-unusable", Critical, FailsAndWaits;
+    WaitsForBucket = "waits-for-bucket", Critical, FailsAndWaits;
     TieringFails = "tiering-fails", Critical, FailsAndWaits;
     UploadsOverdue = "uploads-overdue", Warning, FailsAndWaits;
     BackupsBehind = "backups-behind", Warning, FailsAndWaits;
     BucketsDiffer = "buckets-differ", Critical, FailsAndWaits;
     BucketDeletionFails = "bucket-deletion-fails", Warning, Fails;
+    BucketTokenFails = "bucket-token-fails", Warning, Fails;
     MirrorSourceUnusable = "mirror-source-unusable", Warning, Fails;
     MirrorFailed = "mirror-failed", Critical, Fails;
     MirrorStalled = "mirror-stalled", Warning, Fails;
@@ -113,6 +115,7 @@ finding_codes! {
     MirrorIncomplete = "mirror-incomplete", Warning, Fails;
     MirrorStopHangs = "mirror-stop-hangs", Critical, Fails;
     MirrorRecordsUncopied = "mirror-records-uncopied", Critical, Fails;
+    BucketUnguarded = "bucket-unguarded", Note, None;
     MirrorWarnings = "mirror-warnings", Note, None;
     MirrorCoordinatorSilent = "mirror-coordinator-silent", Note, None;
     MirrorLeaderSilent = "mirror-leader-silent", Note, None;

@@ -4,16 +4,18 @@
 //! silent broker would have said is `None`, and so is every sum that would contain it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use dohle_protocol::messages::DescribeMirrorsResponse;
 use dohle_protocol::messages::describe_mirrors_response::{
     DescribedMirror, DescribedPartition, DescribedTopic,
 };
+use dohle_protocol::mirrors::CONTACT_AGE_MAX;
 
 use super::{MirrorFailureCause, MirrorSettings, MirrorSeverity, MirrorState};
-use crate::admin::UnansweredBrokers;
 use crate::admin::own_apis::time_in;
+use crate::admin::{UnansweredBrokers, counted};
 
 /// What the brokers say about mirrors. It is empty in a cluster without any.
 #[derive(Clone, Debug, Default)]
@@ -100,6 +102,8 @@ pub struct MirroredTopic {
 pub struct MirroredPartition {
     /// The leader epoch. `None` if no leader has answered. Only a failure can be known then.
     pub leader_epoch: Option<i32>,
+    /// Whether the topic is mirrored, and neither paused nor stopped.
+    pub is_mirroring: bool,
     /// The offset at which the committed copied records end.
     pub mirrored_end: Option<i64>,
     /// The high watermark of the source at the last contact.
@@ -116,6 +120,10 @@ pub struct MirroredPartition {
     pub failure: Option<PartitionFailure>,
     /// Why the partition does not advance although it has not failed. The leader keeps trying.
     pub problem: Option<String>,
+    /// The number of gaps that this leader has copied, although the topic is not compacted.
+    pub gap_count: i64,
+    /// The offsets of the first of these gaps.
+    pub first_gap: Range<i64>,
 }
 
 /// Why a mirror partition has failed.
@@ -134,7 +142,7 @@ pub struct PartitionFailure {
 /// How far some partitions are behind their source. Each value is `None` unless it is known for all of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MirrorLag {
-    /// The sum of the offsets that were missing at the last contact.
+    /// The sum of the offsets that are missing. It is only known while the partitions copy.
     pub records: Option<i64>,
     /// The longest lag.
     pub time: Option<Duration>,
@@ -171,9 +179,14 @@ impl Mirrors {
                 .iter()
                 .max_by_key(|it| (it.changed_at_ms, it.state, it.partition_count));
             let Some(newest) = newest else { continue };
-            let mirror = merged.by_name.get_mut(&newest.mirror_name);
-            let topics = mirror.map_or(&mut merged.former_topics, |mirror| &mut mirror.topics);
-            topics.insert(name, MirroredTopic::merge(newest, &views, brokers));
+            let topic = MirroredTopic::merge(newest, &views, brokers);
+
+            if let Some(mirror) = merged.by_name.get_mut(&newest.mirror_name) {
+                mirror.remarks.extend(topic.remark_on_gaps(&name));
+                mirror.topics.insert(name, topic);
+            } else {
+                merged.former_topics.insert(name, topic);
+            }
         }
 
         merged
@@ -232,15 +245,13 @@ impl MirrorDescription {
         self.settings.get("bootstrap.servers").map(String::as_str)
     }
 
-    /// The lag of the topics that are mirrored or paused. It is zero if there are none.
+    /// The lag of the topics that are mirrored or paused. `None` if there are none.
     #[must_use]
-    pub fn lag(&self) -> MirrorLag {
-        MirrorLag::of(
-            self.topics
-                .values()
-                .filter(|it| it.follows_source())
-                .flat_map(|it| it.partitions.values()),
-        )
+    pub fn lag(&self) -> Option<MirrorLag> {
+        let topics = || self.topics.values().filter(|topic| topic.follows_source());
+        topics()
+            .next()
+            .map(|_| MirrorLag::of(topics().flat_map(|topic| topic.partitions.values())))
     }
 
     /// All partitions, each with its topic and index.
@@ -276,6 +287,7 @@ impl MirrorRemark {
 impl MirroredTopic {
     fn merge(newest: &DescribedTopic, views: &[DescribedTopic], brokers: usize) -> Self {
         let views = || views.iter().filter(|it| it.topic_id == newest.topic_id);
+        let is_mirroring = newest.state == MirrorState::Mirroring.code();
         let mut partitions: BTreeMap<_, _> = (0..newest.partition_count)
             .map(|index| (index, MirroredPartition::default()))
             .collect();
@@ -283,7 +295,7 @@ impl MirroredTopic {
             // During an election, two brokers may answer as leaders.
             let known = partitions.entry(row.partition_index).or_default();
             if row.leader_epoch >= known.leader_epoch.unwrap_or(-1) {
-                *known = MirroredPartition::new(row);
+                *known = MirroredPartition::new(row, is_mirroring);
             }
         }
 
@@ -299,6 +311,29 @@ impl MirroredTopic {
         }
     }
 
+    fn remark_on_gaps(&self, name: &str) -> Option<MirrorRemark> {
+        let (index, first) = self.partitions.iter().find(|(_, it)| it.gap_count > 0)?;
+        let count = self
+            .partitions
+            .values()
+            .fold(0, |sum, it| it.gap_count.saturating_add(sum));
+
+        let message = format!(
+            "The topic {name} is not compacted, but has {} at the source, the first at the offsets {} to {} of \
+             partition {index}. The copy has the same. Unless the topic was once compacted, check the source's replicas.",
+            counted(usize::try_from(count).unwrap_or(usize::MAX), "gap"),
+            first.first_gap.start,
+            first.first_gap.end.saturating_sub(1)
+        );
+
+        Some(MirrorRemark {
+            severity: MirrorSeverity::Note,
+            topic: Some(name.to_owned()),
+            group: None,
+            message,
+        })
+    }
+
     /// The topic's state as a word.
     #[must_use]
     pub fn state_name(&self) -> &'static str {
@@ -311,7 +346,7 @@ impl MirroredTopic {
         self.state.is_some_and(MirrorState::follows_source)
     }
 
-    /// The lag of the topic's partitions. After a pause or a stop, it is the last known one.
+    /// The lag of the topic's partitions.
     #[must_use]
     pub fn lag(&self) -> MirrorLag {
         MirrorLag::of(self.partitions.values())
@@ -319,7 +354,7 @@ impl MirroredTopic {
 }
 
 impl MirroredPartition {
-    fn new(row: &DescribedPartition) -> Self {
+    fn new(row: &DescribedPartition, is_mirroring: bool) -> Self {
         let failure = (row.failure_cause != 0).then(|| PartitionFailure {
             cause: MirrorFailureCause::from_code(row.failure_cause),
             recovery_offset: known(row.recovery_offset),
@@ -329,6 +364,9 @@ impl MirroredPartition {
 
         Self {
             leader_epoch: Some(row.leader_epoch).filter(|epoch| *epoch >= 0),
+            is_mirroring,
+            gap_count: row.gap_count,
+            first_gap: row.first_gap_start..row.first_gap_end,
             mirrored_end: known(row.mirrored_end),
             source_end: known(row.source_end),
             lag_time: time_in(row.lag_ms),
@@ -356,18 +394,23 @@ impl MirroredPartition {
         ends.map(|(source, mirrored)| (source - mirrored).max(0))
     }
 
-    /// The partition's lag. The lag in records is unknown during a problem, because only a fetch shows the end of the
-    /// source.
+    /// The partition's lag. The lag in records is unknown unless the partition copies, because only a fetch shows the
+    /// end of the source.
     #[must_use]
     pub fn lag(&self) -> MirrorLag {
-        let records = if self.problem.is_none() {
+        let has_contact = self.contact_age.is_some_and(|age| age <= CONTACT_AGE_MAX);
+        let records = if self.is_mirroring && has_contact && self.problem.is_none() {
             self.last_known_lag()
         } else {
             None
         };
         MirrorLag {
             records,
-            time: self.lag_time,
+            time: if self.is_mirroring {
+                self.lag_time
+            } else {
+                None
+            },
             contact_age: self.contact_age,
         }
     }
@@ -456,6 +499,7 @@ mod tests {
             leader_epoch,
             mirrored_end,
             source_end: 10,
+            contact_age_ms: 0,
             ..Default::default()
         };
 
@@ -464,12 +508,32 @@ mod tests {
 
     #[test]
     fn lag_needs_the_newest_leader_of_every_partition() {
-        let lag = |responses: Vec<_>| Mirrors::merge(responses).by_name["main"].lag().records;
+        let lag = |responses: Vec<_>| Mirrors::merge(responses).by_name["main"].lag()?.records;
         assert_eq!(lag(vec![leader(0, 5, 7)]), None);
         assert_eq!(
             lag(vec![leader(0, 5, 7), leader(0, 4, 1), leader(1, 4, 9)]),
             Some(4)
         );
+    }
+
+    #[test]
+    fn lag_that_is_not_current_is_unknown() {
+        let changes: [fn(&mut DescribedTopic); 4] = [
+            |topic| topic.state = MirrorState::Paused.code(),
+            |topic| topic.partitions[0].contact_age_ms = 31_000,
+            |topic| topic.partitions[0].contact_age_ms = -1,
+            |topic| topic.partitions[0].problem = Some("refused".to_owned()),
+        ];
+
+        for change in changes {
+            let mut response = leader(0, 5, 10);
+            response.topics[0].partition_count = 1;
+            let lag = |it| Mirrors::merge([it]).by_name["main"].lag().unwrap().records;
+            assert_eq!(lag(response.clone()), Some(0));
+
+            change(&mut response.topics[0]);
+            assert_eq!(lag(response), None);
+        }
     }
 
     #[test]

@@ -44,9 +44,7 @@ pub(super) fn state(topic: &MirroredTopic) -> Markup {
 }
 
 pub(super) fn lag(topic: &MirroredTopic) -> Option<MirrorLag> {
-    topic
-        .follows_source()
-        .then(|| MirrorLag::current(topic.partitions.values()))
+    topic.follows_source().then(|| topic.lag())
 }
 
 /// The badges after the name of a topic.
@@ -97,11 +95,7 @@ pub(in crate::pages) fn partitions(
             .get(&partition.index)
             .cloned()
             .unwrap_or_default();
-        let [records, time] = lag_cells(
-            topic
-                .follows_source()
-                .then(|| MirrorLag::current(std::iter::once(&it))),
-        );
+        let [records, time] = lag_cells(topic.follows_source().then(|| it.lag()));
 
         let source_end = ui::or_unknown(it.source_end.map(ui::literal));
         [

@@ -46,7 +46,6 @@ struct TopicState<'a> {
 pub(super) async fn show(request: Request) -> PageResult {
     let name = request.name("topic");
     let description = describe(request.admin(), name).await?;
-    let health = Health::of(&description.partitions, |isr| request.confirms(isr));
     let listing = Listing::new(&request.current_url(), "");
     let mut partitions: Vec<&PartitionInfo> = description.partitions.iter().collect();
 
@@ -70,6 +69,10 @@ pub(super) async fn show(request: Request) -> PageResult {
         None
     };
     let mirrored = mirrored.unwrap_or_default();
+
+    let mut health = Health::of(&description.partitions, |isr| request.confirms(isr));
+    let led = partitions.iter().filter(|it| it.leader.is_some());
+    health.offline += led.filter(|it| topic.waits_for_bucket(it)).count();
 
     let readers = request
         .query()
@@ -239,6 +242,12 @@ impl<'a> TopicState<'a> {
 
     fn offset_count(&self, partition: &PartitionInfo) -> Option<i64> {
         Some(self.offset(&self.ends, partition)? - self.offset(&self.starts, partition)?)
+    }
+
+    fn waits_for_bucket(&self, partition: &PartitionInfo) -> bool {
+        self.remote
+            .as_ref()
+            .is_ok_and(|remote| remote.is_waiting(self.name, partition.index))
     }
 
     /// Whether a partition has a leader, but too few in-sync replicas for `acks=all`.
@@ -444,7 +453,7 @@ impl<'a> TopicState<'a> {
         };
 
         html! {
-            @if partition.leader.is_none() { (ui::badge(Tone::Bad, "Offline")) }
+            @if partition.leader.is_none() || self.waits_for_bucket(partition) { (ui::badge(Tone::Bad, "Offline")) }
             @else if !self.request.confirms(&partition.isr) { (ui::badge(Tone::Warning, "Unknown")) }
             @else if self.is_under_min_isr(partition) { (ui::badge(Tone::Bad, "Under min ISR")) }
             @else if missing.is_empty() { (ui::muted("In sync")) }

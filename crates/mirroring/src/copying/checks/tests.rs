@@ -4,9 +4,10 @@ use dohle_protocol::mirrors::MirrorFailureCause::{Diverged, Replaced};
 use dohle_protocol::record_batch::BatchBuilder;
 
 use super::*;
+use crate::copying::gaps::{gaps, looks_compacted};
 
 /// A batch of two records.
-fn batch(offset: i64, epoch: i32, value: &str) -> Vec<u8> {
+pub(crate) fn batch(offset: i64, epoch: i32, value: &str) -> Vec<u8> {
     let mut builder = BatchBuilder::default();
     for _ in 0..2 {
         builder.record(1, None, Some(value.as_bytes()), &[]);
@@ -20,7 +21,7 @@ fn batch(offset: i64, epoch: i32, value: &str) -> Vec<u8> {
     .concat()
 }
 
-fn header(batch: &[u8]) -> BatchHeader {
+pub(crate) fn header(batch: &[u8]) -> BatchHeader {
     BatchHeader::decode(batch).unwrap()
 }
 
@@ -151,18 +152,5 @@ fn gaps_before_and_between_batches_are_found() {
         |end| Vec::from_iter(gaps(&batches, Offset(end)).map(|gap| (gap.start.0, gap.end.0)));
     assert_eq!(found(7), [(7, 10), (14, 20)]);
     assert_eq!(found(11), [(14, 20)]);
-}
-
-#[test]
-fn single_gap_is_no_sign_of_compaction() {
-    let batches = [batch(10, 1, "a"), batch(12, 1, "b"), batch(20, 1, "c")].concat();
     assert!(looks_compacted(&batches, Offset(7)) && !looks_compacted(&batches, Offset(10)));
-
-    let found = |end| {
-        batch_after_gap(&batches, Offset(end)).map(|(position, it)| (position, it.base_offset))
-    };
-    assert_eq!(
-        [found(7), found(10)],
-        [Some((0, 10)), Some((batches.len() / 3 * 2, 20))]
-    );
 }

@@ -23,6 +23,7 @@ use tokio::time::Instant;
 
 use super::{CopyError, Cursor, Lane, LanePartition};
 use crate::copying::checks::{Failure, LogEnd, OFFSET_MAX, SourceLog, compare_epochs};
+use crate::copying::response::Expectation;
 use crate::copying::{LedPartition, Shared};
 use crate::metadata_sync::keeps_more;
 use crate::source::{SourceConnection, SourceError};
@@ -275,9 +276,9 @@ impl LanePartition {
             return Err(CopyError::Failed(led.with_open_transactions(failure).await));
         }
 
-        let gap_end = (own.offset < source.start && led.may_pass_gap(shared, own.offset))
-            .then_some(source.start);
-        let end = if own.offset < source.start && gap_end.is_none() {
+        let is_overtaken = own.offset < source.start;
+        let keeps_records = is_overtaken && led.may_pass_gap(shared, own.offset);
+        let end = if is_overtaken && !keeps_records {
             led.skip_or_fail(
                 shared,
                 own.offset,
@@ -293,16 +294,18 @@ impl LanePartition {
             led.follow_start(shared, source.start);
         }
 
-        let unconfirmed = own
-            .batch
-            .filter(|it| end > source.start && !is_for_skipped_offsets(it));
+        let expectation = match own.batch {
+            _ if keeps_records => Expectation::SourceStart(source.start),
+            Some(last) if end > source.start && !is_for_skipped_offsets(&last) => {
+                Expectation::LastBatch(last)
+            }
+            _ => Expectation::NextRecords,
+        };
         self.cursor = Some(Cursor {
             end,
-            unconfirmed,
+            expectation,
             source_offsets: None,
             uncommitted: (end, 0),
-            gap_end,
-            doubted: None,
         });
 
         Ok(())

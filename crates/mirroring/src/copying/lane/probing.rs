@@ -10,6 +10,7 @@ use dohle_replication::PartitionKey;
 use tokio::time::Instant;
 
 use super::{CopyError, Lane};
+use crate::copying::response::Expectation;
 use crate::source::{SourceConnection, SourceError};
 
 /// How long a partition with such a batch stays out of the fetches.
@@ -63,7 +64,10 @@ impl Lane {
         let next = partition
             .cursor
             .as_ref()
-            .map(|cursor| cursor.gap_end.unwrap_or(cursor.end));
+            .map(|cursor| match cursor.expectation {
+                Expectation::SourceStart(start) => start,
+                _ => cursor.end,
+            });
 
         for offset in first.into_iter().chain(next).collect::<BTreeSet<_>>() {
             let partitions = vec![FetchPartition {

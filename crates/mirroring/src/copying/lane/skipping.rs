@@ -2,23 +2,21 @@
 
 use std::sync::Arc;
 
-use dohle_log::has_gap;
 use dohle_metadata::Image;
 use dohle_metadata::mirrors::MirrorFailure;
 use dohle_model::{LeaderEpoch, Offset};
 use dohle_protocol::mirrors::{MirrorFailureCause, is_repartition_topic};
-use dohle_protocol::record_batch::BatchHeader;
 use dohle_replication::{MirrorError, MirrorPosition};
 use dohle_seams::OffloadExt;
 
 use super::CopyError;
 use crate::copying::assigning::copied_topic;
-use crate::copying::checks::{Failure, batch_after_gap, looks_compacted};
+use crate::copying::checks::Failure;
 use crate::copying::{LedPartition, Shared};
 
 impl LedPartition {
     /// The failure from which an operator lets this leader recover.
-    fn recovery<'a>(&self, image: &'a Image) -> Option<&'a MirrorFailure> {
+    pub(super) fn recovery<'a>(&self, image: &'a Image) -> Option<&'a MirrorFailure> {
         let (id, index) = self.partition.key();
         image
             .mirrors()
@@ -26,7 +24,7 @@ impl LedPartition {
             .filter(|it| it.recovery_epoch == Some(self.leader_epoch))
     }
 
-    fn is_empty_at(&self, end: Offset) -> bool {
+    pub(super) fn is_empty_at(&self, end: Offset) -> bool {
         self.partition.reader().log_start_offset() == end
     }
 
@@ -55,40 +53,13 @@ impl LedPartition {
         passed.ok_or_else(|| CopyError::Failed(Failure::narrow_gap(end)))
     }
 
-    /// The first of `batches` after a gap that compaction does not explain, with its position. Kafka answers for a
-    /// batch with a damaged offset or length, and for a lost segment, with the records after it.
-    pub(super) fn unexplained_gap(
-        &self,
-        shared: &Shared,
-        end: Offset,
-        batches: &[u8],
-    ) -> Option<(usize, BatchHeader)> {
-        let policy = self.partition.config().cleanup_policy;
-        let reader = self.partition.reader();
-
-        if policy.compact || !policy.delete || !has_gap(batches, end) {
-            return None;
-        }
-
-        let mut progress = self.progress.lock();
-        progress.has_seen_compaction |= looks_compacted(batches, end);
-
-        let was_compacted =
-            progress.has_seen_compaction || reader.cleaned_end() > reader.local_log_start_offset();
-        if was_compacted || !shared.source.load().config().delete_retention_check_enable {
-            return None;
-        }
-
-        batch_after_gap(batches, end)
-    }
-
-    /// Continues after a damaged batch or a gap, if an operator has permitted exactly that. The fetched `bytes` have
-    /// the leader epoch for the skipped offsets.
+    /// Continues after a damaged batch or a gap, if an operator has permitted exactly that. `epoch` is the leader
+    /// epoch for the skipped offsets.
     pub(super) async fn pass_damage_or_fail(
         &self,
         shared: &Shared,
         end: Offset,
-        bytes: &[u8],
+        epoch: Option<LeaderEpoch>,
         failure: Failure,
     ) -> Result<Offset, CopyError> {
         let image = shared.image.load_full();
@@ -101,9 +72,6 @@ impl LedPartition {
             return Err(CopyError::Failed(failure));
         }
 
-        let epoch = BatchHeader::decode(bytes)
-            .ok()
-            .map(|header| LeaderEpoch(header.partition_leader_epoch));
         let passed = self
             .pass(
                 end,

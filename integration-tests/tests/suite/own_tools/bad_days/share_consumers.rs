@@ -7,12 +7,12 @@ use anyhow::{Context, Result, ensure};
 use dohle_integration_tests::broker::binary;
 use dohle_integration_tests::observer::Observer;
 use dohle_integration_tests::process::Running;
-use dohle_integration_tests::waiting::PATIENCE;
+use dohle_integration_tests::waiting::{PATIENCE, wait_for};
 use rustix::process::Signal;
 
 use super::{Case, blocked_statistics, folder_of_orders, pipe, produce, with_orders};
 use crate::stage::same;
-use crate::tool_cluster::{ToolCluster, call, until};
+use crate::tool_cluster::{ToolCluster, call, start, until};
 
 pub(super) const CASES: [Case; 12] = [
     (
@@ -383,8 +383,17 @@ fn damaged_batch() -> Result<()> {
         ensure!(ended.text().contains(words), "{ended:?}");
     }
 
-    let next = work(&format!("{topic} --max-messages 1"), "")?.succeed(PATIENCE)?;
-    ensure!(next.output == ["pay 300"], "{next:?}");
+    // The broker has not taken the rejection, and the jobs wait for the operator.
+    wait_for("the loss to be accepted", PATIENCE, || {
+        let accepted = start(&format!("recover accept-loss {topic} --yes"))
+            .ok()?
+            .succeed(PATIENCE)
+            .ok()?;
+        accepted.text().contains("orders").then_some(())
+    })?;
+
+    let next = work(&format!("{topic} --max-messages 2"), "")?.succeed(PATIENCE)?;
+    ensure!(next.output == ["pay 100", "pay 300"], "{next:?}");
 
     wait_until_acknowledged(&cluster)
 }

@@ -1,0 +1,76 @@
+//! Makes a cluster whose bucket has no guards, as after an upgrade from an earlier release.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use dohle_metadata::FeatureRange;
+use dohle_metadata::features::{READABLE_RECORDS, REMOTE_STORAGE, SUPPORTED};
+use dohle_protocol::ApiKey;
+use dohle_protocol::messages::broker_registration_request::{Feature, Listener};
+use dohle_protocol::messages::{
+    BrokerRegistrationRequest, BrokerRegistrationResponse, UnregisterBrokerRequest,
+};
+use dohle_seams::RandomnessExt;
+
+use super::{Site, succeeded, until, wait_for};
+use crate::client::Client;
+use crate::world::{address_of, controller_address};
+
+const EARLIER_BROKER: u8 = 99;
+
+impl Site<'_> {
+    /// Lets a broker of release 0.3.0 come and go, and then ends an outage that the bucket has had from the start.
+    pub(crate) async fn begin_unguarded(&self) {
+        let feature = |(name, range): (&str, FeatureRange)| Feature {
+            name: name.to_owned(),
+            min_supported_version: range.min,
+            max_supported_version: range.max,
+        };
+        let bucket = (REMOTE_STORAGE.0, FeatureRange { min: 0, max: 2 });
+        let features = SUPPORTED.into_iter().chain([READABLE_RECORDS, bucket]);
+        let listener = Listener {
+            name: "PLAINTEXT".to_owned(),
+            host: address_of(EARLIER_BROKER).to_string(),
+            port: 9092,
+            ..Default::default()
+        };
+        let registration = BrokerRegistrationRequest {
+            broker_id: EARLIER_BROKER.into(),
+            cluster_id: self.cluster_id(),
+            incarnation_id: self.randomness.uuid(),
+            listeners: vec![listener],
+            features: features.map(feature).collect(),
+            log_dirs: vec![self.randomness.uuid()],
+            ..Default::default()
+        };
+
+        let network = Arc::clone(&self.world().network);
+        until(async || {
+            let node = self.pick(&Vec::from_iter(1..=self.layout.controllers));
+            let address = SocketAddr::new(controller_address(self.machine(node)), 9093);
+            let stream = network.reach(address_of(EARLIER_BROKER), address).await;
+
+            let mut client = Client::new(stream.unwrap());
+            let call = client.call(ApiKey::BrokerRegistration, 4, &registration);
+            let response: BrokerRegistrationResponse = call.await.unwrap();
+            succeeded(response.error_code)
+        })
+        .await;
+
+        for node in self.nodes() {
+            wait_for(
+                async || self.bucket_status(node, None).await,
+                |it| it.is_unguarded,
+            )
+            .await;
+        }
+
+        let broker_id = EARLIER_BROKER.into();
+        let response = self
+            .call_any(0, &UnregisterBrokerRequest { broker_id })
+            .await;
+        assert_eq!(response.error_code, 0);
+
+        self.objects().bucket.set_outage(false);
+    }
+}
