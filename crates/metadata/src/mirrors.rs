@@ -336,6 +336,12 @@ impl Mirrors {
         self.has_copied(name, &format!("{INHERITED_PREFIX}{key}"))
     }
 
+    /// Whether a client has set what was a copy of this mirror.
+    #[must_use]
+    pub fn has_released(&self, name: &str, key: &str) -> bool {
+        self.has_copied(name, &format!("{RELEASED_PREFIX}{key}"))
+    }
+
     /// The record by which a copy belongs to the client that has set it. `None` if it is no copy.
     #[must_use]
     pub fn release_record(&self, key: &str) -> Option<MirrorRecord> {

@@ -75,7 +75,7 @@ pub struct RemoteSegment {
 
 impl RemoteSegment {
     /// The size of the batches that the log uses. It is an estimate if the log uses only a part of the segment.
-    fn size_bytes(&self) -> u64 {
+    pub(crate) fn size_bytes(&self) -> u64 {
         let used = u128::from(self.offsets.end.0.abs_diff(self.offsets.start.0));
         let stored = u128::from(self.stored_end.0.abs_diff(self.id.base_offset.0));
         u64::try_from(u128::from(self.stored_bytes) * used / stored).unwrap_or(0)

@@ -1,5 +1,6 @@
 //! Lists the batches in a part of the log, for readers that hand out single records.
 
+use std::cmp::Ordering;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -199,10 +200,62 @@ fn list(
 
     // The positions in memory do not name the producers.
     if !has_aborted && segments[0].visit_recent_batches(slice.position, &mut add) {
+        if let Some(last) = listed.last() {
+            let waiting = if slice.is_recent {
+                Waiting::ForDisk
+            } else {
+                waiting
+            };
+            confirm_header(&segments[0], last, waiting)?;
+        }
         return Ok(listed);
     }
 
-    walk(slice, query, has_aborted, waiting)?.marked(|range| aborted_in(segments, range, waiting))
+    let walked = walk(slice, query, has_aborted, waiting)?;
+
+    // A batch whose offset is lowered looks like one that the reader has begun.
+    if let Some(first) = walked.listed.first()
+        && first.base_offset < query.offset
+    {
+        confirm_predecessor(&segments[0], first, waiting)?;
+    }
+
+    walked.marked(|range| aborted_in(segments, range, waiting))
+}
+
+/// Fails unless the file has the offset that the memory has. No checksum covers it, and a consumer may accept the
+/// records of its last batch before it reports the gap that a lowered offset leaves.
+fn confirm_header(segment: &Segment, batch: &ListedBatch, waiting: Waiting) -> io::Result<()> {
+    let stored = segment.batch_at(batch.position, waiting)?;
+    if stored.is_some_and(|stored| stored.base_offset == batch.base_offset) {
+        Ok(())
+    } else {
+        Err(invalid_batch(
+            "the header of a batch has changed since its append",
+        ))
+    }
+}
+
+/// Fails if an earlier batch or segment has offsets of `batch`.
+fn confirm_predecessor(segment: &Segment, batch: &ListedBatch, waiting: Waiting) -> io::Result<()> {
+    let overlaps = match batch.base_offset.cmp(&segment.base_offset()) {
+        Ordering::Less => true,
+        Ordering::Equal => batch.position > 0,
+        Ordering::Greater => {
+            let before = segment.find(batch.base_offset.plus(-1), waiting)?;
+            before.is_some_and(|before| {
+                let end = before.position + before.size_bytes() as u64;
+                end < batch.position
+                    || (end == batch.position && before.last_offset >= batch.base_offset)
+            })
+        }
+    };
+
+    if overlaps {
+        Err(invalid_batch("the offsets of two batches overlap"))
+    } else {
+        Ok(())
+    }
 }
 
 /// Batches of which none is marked as aborted yet.

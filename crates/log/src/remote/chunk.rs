@@ -162,8 +162,11 @@ mod tests {
         for position in second..=second + BatchHeader::SIZE_BYTES {
             let mut damaged = batches.clone();
             damaged[position] ^= 1;
-            let file = SimulatedDisk::new(1)
-                .open(Path::new("/chunk"), OpenMode::CreateNew)
+
+            let disk = SimulatedDisk::new(1);
+            disk.create_directories(Path::new("/cache")).unwrap();
+            let file = disk
+                .open(Path::new("/cache/chunk"), OpenMode::CreateNew)
                 .unwrap();
             file.write_vectored_at(&[io::IoSlice::new(&damaged)], 0)
                 .unwrap();

@@ -223,7 +223,11 @@ impl Segment {
     }
 
     /// Returns the batch at `position`, or `None` if there is no valid header.
-    fn batch_at(&self, position: u64, waiting: Waiting) -> io::Result<Option<BatchPosition>> {
+    pub(crate) fn batch_at(
+        &self,
+        position: u64,
+        waiting: Waiting,
+    ) -> io::Result<Option<BatchPosition>> {
         let corrupt = self.inner.read().corrupt.clone();
         let walk = BatchWalk::new(self.file()?, position, self.size_bytes(), LOOKUP_BYTES);
         let mut walk = walk.waiting(waiting).skipping(corrupt);

@@ -1,10 +1,13 @@
 //! Tests of listing batches, from the positions in memory and from the files.
 
-use dohle_log::{BatchQuery, Waiting};
+use std::io::IoSlice;
+
+use dohle_log::{BatchQuery, ReadError, Waiting};
 use dohle_model::Offset;
 use dohle_protocol::record_batch::BatchHeader;
+use dohle_seams::{Disk, OpenMode};
 
-use crate::support::{batches_of, bytes_of, disk, fill, open};
+use crate::support::{batches_of, bytes_of, disk, fill, open, path};
 
 #[test]
 fn listing_ends_with_the_first_of_its_limits() {
@@ -82,5 +85,37 @@ fn listing_ends_with_the_first_of_its_limits() {
                 "{query:?}"
             );
         }
+    }
+}
+
+#[test]
+fn batch_with_a_lowered_offset_is_not_listed() {
+    // The second segment is sealed. The last one has the positions of its batches in memory.
+    for (segment, base_offset) in [(36, 51), (72, 87)] {
+        let disk = disk(1);
+        let mut log = open(&disk);
+        fill(&mut log, 30);
+
+        let query = BatchQuery {
+            offset: Offset(base_offset),
+            count: 1,
+            upper_bound: Offset(90),
+            max_bytes: usize::MAX,
+            at_least_one_batch: true,
+            marks_aborted: false,
+        };
+        let list = || log.reader().list_batches(&query, Waiting::ForDisk);
+        let (_, listed) = list().unwrap();
+
+        let lowered = (base_offset - 1).to_be_bytes();
+        let file = path(&format!("{segment:020}.log"));
+        let file = disk.open(&file, OpenMode::ReadWrite).unwrap();
+        file.write_vectored_at(&[IoSlice::new(&lowered)], listed[0].position)
+            .unwrap();
+
+        assert!(
+            matches!(list(), Err(ReadError::Storage { .. })),
+            "{base_offset}"
+        );
     }
 }

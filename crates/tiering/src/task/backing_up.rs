@@ -27,8 +27,8 @@ pub(super) enum NewBackup {
     UnderWay {
         snapshot: Box<LogSnapshot>,
         uploaded: Vec<RemoteSegment>,
-        /// When the snapshot was taken, in milliseconds of the broker's uptime.
-        since_ms: i64,
+        /// The size of the log when the snapshot was taken.
+        log_bytes: u64,
     },
 }
 
@@ -50,7 +50,7 @@ impl ReplicaTask {
             _ if result.is_err() => CompactionHold::None,
             NewBackup::Unneeded => CompactionHold::PendingRecords,
             NewBackup::Needed => CompactionHold::None,
-            NewBackup::UnderWay { since_ms, .. } => CompactionHold::WholeLog { since_ms },
+            NewBackup::UnderWay { .. } => CompactionHold::WholeLog,
         };
         self.replica.progress.lock().compaction_hold = hold;
 
@@ -208,8 +208,10 @@ impl ReplicaTask {
             leadership.new_backup = NewBackup::UnderWay {
                 snapshot: Box::new(snapshot),
                 uploaded: Vec::new(),
-                since_ms: self.replica.services.uptime_ms(),
+                log_bytes: reader.size_bytes(),
             };
+            self.note_gain();
+
             return Ok(Backlog::More);
         };
 
@@ -228,13 +230,32 @@ impl ReplicaTask {
 
         let result = self.try_upload(leadership, &part).await;
         match (result, &mut leadership.new_backup) {
-            (Ok(next), NewBackup::UnderWay { uploaded, .. }) => uploaded.push(next.segment),
+            (
+                Ok(next),
+                NewBackup::UnderWay {
+                    uploaded,
+                    log_bytes,
+                    ..
+                },
+            ) => {
+                uploaded.push(next.segment);
+
+                let uploaded_bytes: u64 = uploaded.iter().map(RemoteSegment::size_bytes).sum();
+                if uploaded_bytes > reader.size_bytes().saturating_sub(*log_bytes) {
+                    self.note_gain();
+                }
+            }
             (Err(error), _) if reader.has_segment_of(&part) => return Err(error),
             // Segments from before and after a compaction do not fit together.
             (_, new_backup) => *new_backup = NewBackup::Needed,
         }
 
         Ok(Backlog::More)
+    }
+
+    fn note_gain(&self) {
+        let now_ms = self.replica.services.uptime_ms();
+        self.replica.progress.lock().gained_ms = Some(now_ms);
     }
 
     async fn list_new_backup(

@@ -31,8 +31,8 @@ pub(super) enum CompactionHold {
     None,
     /// The records that the backup has yet to get.
     PendingRecords,
-    /// The whole log, of which a new backup has been under way since this time.
-    WholeLog { since_ms: i64 },
+    /// The whole log, of which a new backup is under way.
+    WholeLog,
 }
 
 /// What the task of a replica shows to others.
@@ -56,6 +56,8 @@ pub(crate) struct Progress {
     pub(super) has_unfit_tail: bool,
     tails: Option<UploadedTails>,
     pub(super) compaction_hold: CompactionHold,
+    /// When a new backup was begun, or has last gained on its log. A large one takes longer than any age limit.
+    pub(super) gained_ms: Option<i64>,
     /// Offsets, each with a time before which it was not appended. Producers' timestamps may be anything.
     samples: VecDeque<(Offset, i64)>,
 }
@@ -81,23 +83,27 @@ impl Progress {
             .cloned()
     }
 
-    /// The offset from which on compaction waits for the backup. It waits for no backup that is older than `age_max`.
+    /// The offset from which on compaction waits for the backup. It waits for none that is overdue: its records have
+    /// waited for longer than `age_max`, and it has not gained on the log in that time.
     pub(crate) fn compactable_end(
         &self,
         log_end: Offset,
         now_ms: i64,
         age_max: Duration,
     ) -> Option<Offset> {
-        let (end, age) = match self.compaction_hold {
-            CompactionHold::None => return None,
-            CompactionHold::PendingRecords => (
-                self.remote.as_ref()?.offsets.end,
-                self.pending_age(log_end, now_ms)?,
-            ),
-            CompactionHold::WholeLog { since_ms } => (Offset(0), time_between(since_ms, now_ms)),
-        };
+        let is_gaining = self
+            .gained_ms
+            .is_some_and(|gained_ms| time_between(gained_ms, now_ms) <= age_max);
 
-        (age <= age_max).then_some(end)
+        match self.compaction_hold {
+            CompactionHold::None => None,
+            CompactionHold::PendingRecords => {
+                let is_on_time = self.pending_age(log_end, now_ms)? <= age_max;
+                let end = self.remote.as_ref()?.offsets.end;
+                (is_on_time || is_gaining).then_some(end)
+            }
+            CompactionHold::WholeLog => is_gaining.then_some(Offset(0)),
+        }
     }
 
     /// The offset after the records that are in listed segments or in tails.
@@ -214,20 +220,18 @@ mod tests {
         progress.note_manifest(manifest.summary());
         progress.note_log_end(Offset(5), 2000);
 
-        for (hold, log_end, now_ms, expected) in [
-            (CompactionHold::None, 9, 2000, None),
-            (CompactionHold::PendingRecords, 9, 3000, Some(5)),
-            (CompactionHold::PendingRecords, 9, 3001, None),
-            (CompactionHold::PendingRecords, 5, 9000, Some(5)),
-            (
-                CompactionHold::WholeLog { since_ms: 8000 },
-                9,
-                9000,
-                Some(0),
-            ),
-            (CompactionHold::WholeLog { since_ms: 8000 }, 9, 9001, None),
+        for (hold, gained_ms, log_end, now_ms, expected) in [
+            (CompactionHold::None, Some(2000), 9, 2000, None),
+            (CompactionHold::PendingRecords, None, 9, 3000, Some(5)),
+            (CompactionHold::PendingRecords, None, 9, 3001, None),
+            (CompactionHold::PendingRecords, None, 5, 9000, Some(5)),
+            (CompactionHold::PendingRecords, Some(8000), 9, 9000, Some(5)),
+            (CompactionHold::PendingRecords, Some(8000), 9, 9001, None),
+            (CompactionHold::WholeLog, Some(8000), 9, 9000, Some(0)),
+            (CompactionHold::WholeLog, Some(8000), 9, 9001, None),
         ] {
             progress.compaction_hold = hold;
+            progress.gained_ms = gained_ms;
             let end = progress.compactable_end(Offset(log_end), now_ms, age_max);
             assert_eq!(end, expected.map(Offset), "{hold:?} at {now_ms}");
         }

@@ -11,6 +11,8 @@ pub(super) enum Presence {
     Copied,
     /// An operator has created the ACL here.
     Own,
+    /// An operator has created the ACL here while it was a copy.
+    Released,
 }
 
 /// What is known about an ACL for topics.
@@ -49,7 +51,7 @@ impl TopicAclFacts<'_> {
 
         match self.presence {
             Presence::Own if self.covers_reversed_topic && may_follow => TopicAclFate::Adopted,
-            Presence::Own => TopicAclFate::Whole,
+            Presence::Own | Presence::Released => TopicAclFate::Whole,
             Presence::Copied if self.fits || self.must_stay_whole => TopicAclFate::Whole,
             Presence::Missing if may_be_added && !self.restores_revoked_grant => {
                 TopicAclFate::Whole

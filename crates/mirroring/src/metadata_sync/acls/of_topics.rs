@@ -98,12 +98,18 @@ impl Round<'_> {
             !present.contains(acl) && parts.any(|part| revoked.contains(&part.narrow(acl)))
         };
 
+        let mirrors = self.target.image.mirrors();
+        let mirror = self.target.name;
+        let is_released =
+            |acl: &Acl| mirrors.has_released(mirror, &MirrorCopy::Acl(acl.clone()).key());
+
         for acl in source.iter().filter(is_for_topics) {
             let names = Names::of(acl);
             let is_within_grants = names.has_prefix_in(&own) || names.has_prefix_in(&staying);
             let presence = match (present.contains(acl), copied.contains(acl)) {
                 (false, _) => Presence::Missing,
                 (true, true) => Presence::Copied,
+                (true, false) if is_released(acl) => Presence::Released,
                 (true, false) => Presence::Own,
             };
             let facts = TopicAclFacts {
