@@ -6,6 +6,7 @@ use dohle_model::Offset;
 use tokio::time::Instant;
 
 use crate::error::TieringError;
+use crate::manifest::RemoteSegment;
 
 /// The time for which the downloads of one object have to fail.
 const LASTING: Duration = Duration::from_secs(5);
@@ -62,6 +63,14 @@ impl DownloadFailure {
             }
             _ => {}
         }
+    }
+
+    /// Forgets a failure whose object no reader will ask for again, because a manifest has replaced its segment.
+    pub(crate) fn forget_unlisted(&mut self, segments: &[RemoteSegment]) {
+        let is_listed = |key: &str| segments.iter().any(|it| key.contains(&it.id.to_string()));
+        self.0.take_if(|known| {
+            matches!(&known.error, TieringError::Missing(key) | TieringError::Damaged(key) if !is_listed(key))
+        });
     }
 
     /// The error that is a finding, with the offset after the records that it concerns.

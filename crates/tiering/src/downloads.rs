@@ -238,6 +238,10 @@ impl TieredReplica {
 
     /// Gives the readers a manifest that this broker has just read or written.
     pub(crate) fn publish(&self, manifest: Manifest, version: Version) -> Arc<CachedManifest> {
+        self.download_failure
+            .lock()
+            .forget_unlisted(&manifest.segments);
+
         let size_bytes = ENTRY_BYTES + manifest.memory_bytes() as u64;
         let cached = Arc::new(CachedManifest {
             manifest,

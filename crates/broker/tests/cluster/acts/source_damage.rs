@@ -33,6 +33,11 @@ pub(super) async fn damage_source(stage: &Stage<'_>) {
     source.place(PARTITION, &[node.into()]).await;
     source.write(PARTITION, &VALUES[..COPIED]).await;
     mirror.wait_for_copy(source, PARTITION).await;
+
+    // A first copy takes the gaps of its source.
+    mirror
+        .wait_for_topics(|topic| topic.name != TOPIC || topic.has_caught_up)
+        .await;
     mirror.pause_mirror().await;
     source.write(PARTITION, &VALUES[COPIED..]).await;
 
