@@ -5,6 +5,7 @@
 
 mod compatibility;
 mod defaults;
+mod definitions;
 mod logical_types;
 mod model;
 mod names;

@@ -19,7 +19,9 @@ pub struct Incompatibility {
 
 /// A comparison has reached a limit, and has no result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("comparing the schemas takes more than {STEPS_MAX} steps or {DEPTH_MAX} levels")]
+#[error(
+    "comparing the schemas takes more than {STEPS_MAX} steps beyond one for each byte, or more than {DEPTH_MAX} levels"
+)]
 pub struct TooComplex;
 
 /// The steps that the comparisons of one request have left.
@@ -37,6 +39,11 @@ impl Default for Effort {
 }
 
 impl Effort {
+    /// Allows a further step for each byte of a schema that is compared, so that a long history of large schemas fits.
+    pub fn allow_for(&mut self, size_bytes: usize) {
+        self.steps_left = self.steps_left.saturating_add(size_bytes as u64);
+    }
+
     /// Counts a step at a depth of recursion.
     pub(crate) fn step(&mut self, depth: usize) -> Result<(), TooComplex> {
         if depth > DEPTH_MAX {

@@ -13,6 +13,7 @@ mod keywords;
 mod loader;
 mod model;
 mod patterns;
+mod sample;
 mod shape;
 mod validation;
 
@@ -69,7 +70,9 @@ impl Schema {
     }
 
     pub(crate) fn lookup_text(&self) -> String {
-        format!("{}{}", self.document, self.reference_lines)
+        let mut document = self.document.clone();
+        decimal::respell_numbers(&mut document);
+        format!("{document}{}", self.reference_lines)
     }
 
     pub(crate) fn incompatibilities(
@@ -78,6 +81,12 @@ impl Schema {
         effort: &mut Effort,
     ) -> Result<Vec<Incompatibility>, TooComplex> {
         comparison::incompatibilities(&self.model, &writer.model, effort)
+    }
+
+    /// A value with the properties of the schema, for a person to edit. It may break a pattern or a condition.
+    #[must_use]
+    pub fn sample(&self) -> Json {
+        sample::sample(&self.model)
     }
 
     /// Checks a value. `format` and the keywords for encoded content are annotations, and demand nothing.

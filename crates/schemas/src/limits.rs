@@ -13,7 +13,8 @@ pub const DECLARATIONS_MAX: usize = 50_000;
 pub const NAME_BYTES_MAX: usize = 512;
 /// The levels of nesting in a text, and in a comparison. Recursion to this depth fits into a stack of 2 MiB.
 pub const DEPTH_MAX: usize = 200;
-/// The steps of all comparisons for one request. A step compares two types, fields or values.
+/// The steps of all comparisons for one request, beyond [those for their size](crate::Effort::allow_for). A step
+/// compares two types, fields or values.
 pub const STEPS_MAX: u64 = 2_000_000;
 /// The number of incompatibilities that a comparison reports.
 pub const INCOMPATIBILITIES_MAX: usize = 20;

@@ -46,7 +46,7 @@ impl Schema {
             return Err(SchemaError::Invalid("the schema is empty".to_owned()));
         }
 
-        let schema = linker::link(text, references, strictness)?;
+        let schema = linker::link(text, references)?;
 
         if strictness == Strictness::New {
             validation::check(&schema)?;
@@ -83,7 +83,34 @@ impl Schema {
         printer::print(self, OWN_FILE, Style::Normalized)
     }
 
+    /// The text that Java's serializer expects a registry to store if it asks for normalization: it then counts no entry
+    /// of a map. `None` if that is the normalized text, and for a descriptor, whose senders always count the entries.
+    #[must_use]
+    pub fn folded_text(&self) -> Option<String> {
+        let mut own = self.messages.iter().filter(|it| it.file == OWN_FILE);
+        let is_changed = own.any(|it| it.shifts_indexes && !it.is_implicit);
+        (is_changed && !self.is_descriptor()).then(|| printer::print(self, OWN_FILE, Style::Folded))
+    }
+
+    /// Whether the schema came as a descriptor, and not as text.
+    #[must_use]
+    pub fn is_descriptor(&self) -> bool {
+        self.files[OWN_FILE].is_descriptor
+    }
+
+    /// The [lookup text](crate::Schema::lookup_text) of what Confluent's registry makes of the schema's descriptor. It
+    /// drops custom options, some standard ones, and the mark of a weak import.
+    #[must_use]
+    pub fn reduced_lookup_text(&self) -> String {
+        self.with_references(Style::Reduced)
+    }
+
     pub(crate) fn lookup_text(&self) -> String {
+        self.with_references(Style::Lookup)
+    }
+
+    /// The schema's own file in a style, and the lookup texts of its references.
+    fn with_references(&self, style: Style) -> String {
         // Some clients register Google's files as references, and others rely on the built-in ones.
         let is_referenced = |file: &usize| built_in::text(&self.files[*file].name).is_none();
         let mut references: Vec<usize> = (OWN_FILE + 1..self.files.len())
@@ -91,16 +118,18 @@ impl Schema {
             .collect();
         references.sort_by_key(|file| &self.files[*file].name);
 
-        let texts = [OWN_FILE]
-            .into_iter()
-            .chain(references)
-            .map(|file| printer::print(self, file, Style::Lookup));
-        texts.collect::<Vec<_>>().join("\0")
+        let mut texts = vec![printer::print(self, OWN_FILE, style)];
+        for file in references {
+            texts.push(printer::print(self, file, Style::Lookup));
+        }
+
+        texts.join("\0")
     }
 
     /// The `FileDescriptorProto` in Base64, which clients ask for with `format=serialized`.
     ///
-    /// A stored schema may have options whose declarations are missing. They have no number, and are left out.
+    /// It leaves out options whose declarations are missing, which have no number, and imports whose files are
+    /// missing, which a client could not load.
     #[must_use]
     pub fn serialized(&self) -> String {
         STANDARD.encode(descriptor_writer::write(self))

@@ -49,7 +49,7 @@ pub struct Reference<'a> {
 /// How much a parser demands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Strictness {
-    /// A client wants to register the schema, so it must keep all rules of its language.
+    /// A client wants to register the schema, so it must keep the rules that Confluent's parsers have.
     New,
     /// A registry has accepted the schema already. The parser accepts whatever it can understand.
     Stored,

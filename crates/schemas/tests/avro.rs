@@ -160,12 +160,8 @@ fn only_a_new_schema_must_keep_all_rules() {
         ),
         ("['int','int']".to_owned(), "a union has two branches int"),
         (
-            format!("[{0},{0}]", fixed("F", 1)),
-            "the type F is defined twice",
-        ),
-        (
-            format!("[{{'type':'map','values':'F'}},{}]", fixed("F", 1)),
-            "the type F is not defined",
+            format!("[{},{}]", fixed("F", 1), fixed("F", 2)),
+            "the type F has two different definitions",
         ),
     ];
 
@@ -182,6 +178,57 @@ fn only_a_new_schema_must_keep_all_rules() {
         error.starts_with("in the reference r0: the type Missing is not defined"),
         "{error}"
     );
+}
+
+#[test]
+fn a_type_is_printed_once_at_its_first_use() {
+    let address = "{'type':'record','name':'A','fields':[{'name':'next','type':['null','A']}]}";
+    let bill = |payer: &str, receiver: &str| {
+        let fields = format!(
+            "{{'name':'a','type':{payer},'default':{{'next':null}}}},{{'name':'b','type':{receiver}}}"
+        );
+        record("R", &fields)
+    };
+
+    let with_doc = address.replace("'fields'", "'doc':'Again','fields'");
+    for text in [
+        bill("'A'", address),
+        bill(address, address),
+        bill(address, &with_doc),
+    ] {
+        assert_eq!(
+            new(&text, &[]).canonical_text(),
+            json(&bill(address, "'A'")),
+            "{text}"
+        );
+    }
+
+    let other = address.replace("['null','A']", "['null','A','int']");
+    assert!(parse(&bill(address, &other), &[], Strictness::New).is_err());
+}
+
+#[test]
+fn references_may_spell_out_the_same_type() {
+    let events =
+        ["P", "Q"].map(|name| record(name, &format!("{{'name':'a','type':{}}}", fixed("F", 1))));
+    let union = new("['P','Q']", &[&events[0], &events[1]]);
+    assert_eq!(union.canonical_text(), json("['P','Q']"));
+}
+
+#[test]
+fn a_chain_of_names_before_their_definitions_has_a_limit() {
+    let link = |number: usize| {
+        record(
+            &format!("R{number}"),
+            &format!("{{'name':'a','type':'R{}'}}", number + 1),
+        )
+    };
+    let links: Vec<_> = (0..5000).map(link).collect();
+    let text = format!("[{},{}]", links.join(","), fixed("R5000", 1));
+    assert!(matches!(
+        parse(&text, &[], Strictness::New),
+        Err(SchemaError::TooLarge { .. })
+    ));
 }
 
 #[test]

@@ -1,14 +1,16 @@
 //! Turns the JSON of a schema and of its references into declarations.
 //!
-//! The recursion follows the nesting of the JSON, which has a limit.
+//! A type is declared where it is first used. The recursion follows the nesting of the text that this gives, which has
+//! a limit.
 
 use std::collections::{HashMap, HashSet};
 
 use super::defaults::{DefaultValue, Matcher};
+use super::definitions::{self, Definitions};
 use super::model::{Declaration, Enum, Field, Properties, Record, Type};
 use super::{Schema, names, numbers};
 use crate::json::Json;
-use crate::limits::{DECLARATIONS_MAX, STEPS_MAX};
+use crate::limits::{DECLARATIONS_MAX, DEPTH_MAX, STEPS_MAX};
 use crate::{Effort, Reference, SchemaError, Strictness};
 
 /// The attributes that Java drops from any type that has no use for them.
@@ -31,30 +33,39 @@ pub(super) fn parse(
     references: &[Reference<'_>],
     strictness: Strictness,
 ) -> Result<Schema, SchemaError> {
+    let in_reference = |name: &str, error| match error {
+        SchemaError::TooLarge { .. } => error,
+        _ => SchemaError::Invalid(format!("in the reference {name:.200}: {error}")),
+    };
+
+    let mut seen = HashSet::new();
+    let mut referenced = Vec::new();
+    // Several paths may lead to one reference.
+    for Reference { name, text } in references.iter().filter(|it| seen.insert(it.name)) {
+        let json = Json::parse(text).map_err(|error| in_reference(name, error))?;
+        referenced.push((name, json));
+    }
+
+    let document = Json::parse(text)?;
     let mut parser = Parser {
         strictness,
         declarations: Vec::new(),
         named: HashMap::new(),
+        definitions: Definitions::default(),
+        moved: HashMap::new(),
         early_uses: Vec::new(),
+        depth: 0,
         count: 0,
         effort: Effort::default(),
     };
 
-    let mut seen = HashSet::new();
-    // Several paths may lead to one reference.
-    for reference in references.iter().filter(|it| seen.insert(it.name)) {
+    for (name, json) in &referenced {
         parser
-            .document(reference.text)
-            .map_err(|error| match error {
-                SchemaError::TooLarge { .. } => error,
-                _ => SchemaError::Invalid(format!(
-                    "in the reference {:.200}: {error}",
-                    reference.name
-                )),
-            })?;
+            .document(json)
+            .map_err(|error| in_reference(name, error))?;
     }
 
-    let root = parser.document(text)?;
+    let root = parser.document(&document)?;
     parser.resolve_early_uses()?;
     Ok(Schema {
         declarations: parser.declarations,
@@ -62,23 +73,29 @@ pub(super) fn parse(
     })
 }
 
-struct Parser {
+struct Parser<'a> {
     strictness: Strictness,
     declarations: Vec<Declaration>,
     /// The indexes of the definitions, by their full names.
     named: HashMap<String, usize>,
-    /// The references of a stored schema that precede their definitions, with their enclosing namespaces.
+    /// The definitions in the present document.
+    definitions: Definitions<'a>,
+    /// The indexes of the definitions that were declared at an earlier use, by their places in memory.
+    moved: HashMap<*const Json, usize>,
+    /// The uses of types that a later document of a stored schema may define, with their enclosing namespaces.
     early_uses: Vec<(usize, String)>,
+    /// The levels of JSON around the type that is being declared.
+    depth: usize,
     /// The types, fields, symbols and aliases so far.
     count: usize,
     /// The effort that is left for all defaults together.
     effort: Effort,
 }
 
-impl Parser {
-    fn document(&mut self, text: &str) -> Result<usize, SchemaError> {
-        let json = Json::parse(text)?;
-        self.declare(&json, "")
+impl<'a> Parser<'a> {
+    fn document(&mut self, json: &'a Json) -> Result<usize, SchemaError> {
+        self.definitions = Definitions::of(json);
+        self.declare(json, "")
     }
 
     /// Refuses a new schema that breaks a rule. A stored one passes.
@@ -117,14 +134,36 @@ impl Parser {
     }
 
     fn declare(&mut self, json: &Json, namespace: &str) -> Result<usize, SchemaError> {
-        match json {
+        if let Some(target) = self.moved.get(&std::ptr::from_ref(json)).copied() {
+            return self.refer_to(target, namespace);
+        }
+
+        if self.depth > DEPTH_MAX {
+            return Err(SchemaError::TooLarge {
+                limit: DEPTH_MAX,
+                unit: "levels of nesting once each type is defined at its first use",
+            });
+        }
+
+        // The types of a record are within its list of fields, and within a field.
+        let levels = match json {
+            Json::String(_) => 0,
+            _ if json.get("fields").is_some() && text(json, "name").is_some() => 3,
+            _ => 1,
+        };
+
+        self.depth += levels;
+        let declared = match json {
             Json::String(name) => self.declare_use(name, namespace),
             Json::Array(branches) => self.declare_union(branches, namespace),
             Json::Object(_) => self.declare_object(json, namespace),
             _ => Err(SchemaError::Invalid(format!(
                 "a type must be a string, an object or an array, not {json}"
             ))),
-        }
+        };
+        self.depth -= levels;
+
+        declared
     }
 
     fn declare_object(&mut self, json: &Json, namespace: &str) -> Result<usize, SchemaError> {
@@ -158,21 +197,40 @@ impl Parser {
             return self.add(name, primitive);
         }
 
-        let Some(target) = self.find(name, namespace)? else {
-            if self.strictness == Strictness::New {
-                return Err(SchemaError::UndefinedType(name.to_owned()));
-            }
+        if let Some(target) = self.find(name, namespace)? {
+            return self.refer_to(target, namespace);
+        }
 
-            // Until it is resolved, it refers to itself, which no default fits.
-            let index = self.declarations.len();
-            self.early_uses.push((index, namespace.to_owned()));
-            return self.add(name, Type::Reference(index));
-        };
+        let later = self.definitions.take(&names::full(name, namespace)?);
+        if let Some((json, enclosing)) = later.or_else(|| self.definitions.take(name)) {
+            let index = self.declare(json, &enclosing)?;
+            self.moved.insert(json, index);
+            return Ok(index);
+        }
 
-        let short = names::relative(&self.declarations[target].name, namespace);
+        if self.strictness == Strictness::New {
+            return Err(SchemaError::UndefinedType(name.to_owned()));
+        }
+
+        // Until it is resolved, it refers to itself, which no default fits.
+        let index = self.declarations.len();
+        self.early_uses.push((index, namespace.to_owned()));
+        self.add(name, Type::Reference(index))
+    }
+
+    /// Adds a use of the named type that is defined at `target`.
+    fn refer_to(&mut self, target: usize, namespace: &str) -> Result<usize, SchemaError> {
+        let full_name = &self.declarations[target].name;
+        let short = names::relative(full_name, namespace);
+
         // Java drops the dot of ".Name" even if the name then means a type of the enclosing namespace.
         let is_hidden = self.find(short, namespace)? != Some(target);
-        let spelling = if is_hidden { name } else { short }.to_owned();
+        let spelling = match (is_hidden, full_name.contains('.')) {
+            (false, _) => short.to_owned(),
+            (true, true) => full_name.clone(),
+            (true, false) => format!(".{full_name}"),
+        };
+
         self.add(&spelling, Type::Reference(target))
     }
 
@@ -245,6 +303,19 @@ impl Parser {
             _ => Type::Record(self.record(json, keyword, &name)?),
         };
 
+        let first = self.named[&name];
+        if first == index {
+            return Ok(index);
+        }
+        if definitions::are_same(&self.declarations, first, index) {
+            return self.refer_to(first, enclosing);
+        }
+
+        self.demand(false, || {
+            format!("the type {name} has two different definitions, here or in a reference: rename one of them")
+        })?;
+        self.named.insert(name, index);
+
         Ok(index)
     }
 
@@ -267,10 +338,6 @@ impl Parser {
             )));
         }
 
-        self.demand(!self.named.contains_key(&name), || {
-            format!("the type {name} is defined twice, here or in a reference: use only its name the second time")
-        })?;
-
         let mut aliases = Vec::new();
         for alias in self.aliases(json, &name)? {
             self.check_name(names::simple(&alias), "alias of a type")?;
@@ -288,7 +355,7 @@ impl Parser {
         declaration.doc = text(json, "doc").map(str::to_owned);
         declaration.aliases = distinct(aliases);
         declaration.properties = properties;
-        self.named.insert(name, index);
+        self.named.entry(name).or_insert(index);
 
         Ok(index)
     }

@@ -317,6 +317,8 @@ impl<'a> Comparison<'a> {
             }
             Type::Array => {
                 self.bounds(place, Measure::Items, reader, writer)?;
+                self.bounds(place, Measure::Matches, reader, writer)?;
+
                 if reader.array_rules().unique_items && !writer.array_rules().unique_items {
                     self.report_keyword(Fault::UniqueItemsAdded, place, "uniqueItems");
                 }

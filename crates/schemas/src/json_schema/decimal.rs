@@ -143,6 +143,19 @@ impl fmt::Display for Decimal {
     }
 }
 
+/// Gives each number with a fraction or an exponent one spelling. Confluent's registry stores `1e-07` as `1E-7`.
+pub(super) fn respell_numbers(value: &mut Json) {
+    match value {
+        Json::Number(digits) if digits.contains(['.', 'e', 'E']) => {
+            // The mark keeps 1.0 apart from 1, as draft 4 does.
+            *digits = format!("{}e0", Decimal::parse(digits));
+        }
+        Json::Array(items) => items.iter_mut().for_each(respell_numbers),
+        Json::Object(members) => members.iter_mut().for_each(|(_, it)| respell_numbers(it)),
+        Json::Null | Json::Bool(_) | Json::Number(_) | Json::String(_) => {}
+    }
+}
+
 /// A JSON text that two values share if JSON Schema calls them equal: 1.0 is 1, and members have no order.
 pub(super) fn value_key(value: &Json) -> String {
     let mut key = String::new();

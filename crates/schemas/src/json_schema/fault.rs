@@ -285,12 +285,10 @@ fn bound_kinds(bound: Bound) -> (&'static str, &'static str) {
         (Measure::Number, Side::AtMost) => ("MAXIMUM_ADDED", "MAXIMUM_DECREASED"),
         (Measure::Length, Side::AtLeast) => ("MIN_LENGTH_ADDED", "MIN_LENGTH_INCREASED"),
         (Measure::Length, Side::AtMost) => ("MAX_LENGTH_ADDED", "MAX_LENGTH_DECREASED"),
-        (Measure::Items | Measure::Matches, Side::AtLeast) => {
-            ("MIN_ITEMS_ADDED", "MIN_ITEMS_INCREASED")
-        }
-        (Measure::Items | Measure::Matches, Side::AtMost) => {
-            ("MAX_ITEMS_ADDED", "MAX_ITEMS_DECREASED")
-        }
+        (Measure::Items, Side::AtLeast) => ("MIN_ITEMS_ADDED", "MIN_ITEMS_INCREASED"),
+        (Measure::Items, Side::AtMost) => ("MAX_ITEMS_ADDED", "MAX_ITEMS_DECREASED"),
+        (Measure::Matches, Side::AtLeast) => ("MIN_CONTAINS_ADDED", "MIN_CONTAINS_INCREASED"),
+        (Measure::Matches, Side::AtMost) => ("MAX_CONTAINS_ADDED", "MAX_CONTAINS_DECREASED"),
         (Measure::Properties, Side::AtLeast) => {
             ("MIN_PROPERTIES_ADDED", "MIN_PROPERTIES_INCREASED")
         }

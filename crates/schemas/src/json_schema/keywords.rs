@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::address::{Token, pointer};
 use super::decimal::{Decimal, value_key};
-use super::loader::{Draft, Loader, Scope};
+use super::loader::{Definitions, Draft, Loader, Scope};
 use super::model::{ArrayRules, Bound, Combinator, Measure, Node, NodeId, ObjectRules, Type};
 use crate::json::Json;
 use crate::{SchemaError, Strictness};
@@ -110,7 +110,7 @@ impl<'a> Loader<'a> {
                 node.links.push(self.link(name, address, scope));
                 Ok(())
             }
-            "definitions" | "$defs" => self.named_subschemas(keyword).map(drop),
+            "definitions" | "$defs" => self.definitions(keyword),
             "allOf" => self.combinator(node, Combinator::All, keyword),
             "anyOf" => self.combinator(node, Combinator::Any, keyword),
             "oneOf" => self.combinator(node, Combinator::One, keyword),
@@ -134,6 +134,19 @@ impl<'a> Loader<'a> {
             }
             _ => plain_keyword(node, keyword),
         }
+    }
+
+    fn definitions(&mut self, keyword: Keyword<'a>) -> Result<(), Refusal> {
+        if self.definitions == Definitions::All || keyword.scope.strictness == Strictness::Stored {
+            return self.named_subschemas(keyword).map(drop);
+        }
+
+        for (_, definition) in keyword.value.as_object().unwrap_or_default() {
+            self.enter(definition, keyword.scope)
+                .map_err(Refusal::Within)?;
+        }
+
+        Ok(())
     }
 
     fn array_keyword(

@@ -62,6 +62,16 @@ pub(super) struct Loader<'a> {
     members: HashMap<*const Json, HashMap<&'a str, &'a Json>>,
     /// The way to the value that is being read.
     pub(super) path: Vec<Token<'a>>,
+    pub(super) definitions: Definitions,
+}
+
+/// Which members of `definitions` and `$defs` are read.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Definitions {
+    #[default]
+    All,
+    /// Only the targets of references. They cannot be named by an `$id` or an anchor within another definition.
+    Used,
 }
 
 /// Reads `document`. Its references are in a registry already, so they are read as stored schemas.
@@ -70,13 +80,32 @@ pub(super) fn load(
     references: &[(&str, Json)],
     strictness: Strictness,
 ) -> Result<Model, SchemaError> {
+    match read(document, references, strictness, Definitions::All) {
+        // Confluent's registry never looks at a definition that nothing uses.
+        Err(SchemaError::Invalid(_)) if strictness == Strictness::New => {
+            read(document, references, Strictness::New, Definitions::Used)?;
+            read(document, references, Strictness::Stored, Definitions::All)
+        }
+        result => result,
+    }
+}
+
+fn read(
+    document: &Json,
+    references: &[(&str, Json)],
+    strictness: Strictness,
+    definitions: Definitions,
+) -> Result<Model, SchemaError> {
     if !matches!(document, Json::Object(_) | Json::Bool(_)) {
         return Err(SchemaError::Invalid(
             "a JSON Schema must be an object, true or false".to_owned(),
         ));
     }
 
-    let mut loader = Loader::default();
+    let mut loader = Loader {
+        definitions,
+        ..Loader::default()
+    };
     loader.nodes.insert(Node::default(), TRUE);
 
     loader.nodes.insert(
@@ -184,7 +213,7 @@ impl<'a> Loader<'a> {
     }
 
     /// Notes the address and the anchors of a subschema, and returns the scope within it.
-    fn enter(&mut self, value: &'a Json, outer: Scope) -> Result<Scope, SchemaError> {
+    pub(super) fn enter(&mut self, value: &'a Json, outer: Scope) -> Result<Scope, SchemaError> {
         let mut scope = outer;
         let is_root = std::ptr::eq(self.resources[outer.resource].root, value);
         let is_only_link = outer.draft <= Draft::V7 && value.get("$ref").is_some();

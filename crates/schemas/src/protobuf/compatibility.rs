@@ -194,7 +194,17 @@ impl Comparison<'_> {
         reader: &Message,
         writer: &Message,
     ) -> Result<(), TooComplex> {
-        let oneofs: HashSet<&String> = reader.oneofs.iter().map(|it| &it.name).collect();
+        // A oneof that is renamed is known by its other members.
+        let is_in_oneof = |written: &&Field| {
+            reader
+                .field(written.number)
+                .is_some_and(|it| it.oneof.is_some())
+        };
+        let shared = writer.fields.iter().filter(is_in_oneof);
+        let by_member = shared.filter_map(|it| Some(&writer.oneofs[it.oneof?].name));
+        let by_name = reader.oneofs.iter().map(|it| &it.name);
+        let oneofs: HashSet<&String> = by_name.chain(by_member).collect();
+
         for field in &writer.fields {
             self.effort.step(0)?;
 

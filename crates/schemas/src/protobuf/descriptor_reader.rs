@@ -9,7 +9,7 @@ use super::model::{
     EDITIONS, Enum, EnumValue, Field, File, ImportKind, Label, Message, Method, Oneof, Options,
     Reserved, Schema, Scope, Service, Syntax, Visibility,
 };
-use super::names::{camel_case, check_length, full_name, is_identifier, parent};
+use super::names::{camel_case, check_length, full_name, is_dotted_name, is_identifier, parent};
 use super::types::{SCALARS, TYPE_GROUP};
 use super::wire::{self, Entry, FieldCount, Value, WireError};
 use crate::SchemaError;
@@ -103,8 +103,7 @@ impl<'a> Descriptor<'a> {
         let without_dot = name.strip_prefix('.').unwrap_or(&name);
         check_length(without_dot)?;
 
-        let is_valid = without_dot.split('.').all(is_identifier);
-        if is_valid {
+        if is_dotted_name(without_dot) {
             Ok(name)
         } else {
             Err(malformed(format_args!(
@@ -155,7 +154,7 @@ struct Reader<'a> {
 impl Reader<'_> {
     fn file(&mut self, descriptor: &Descriptor<'_>) -> Result<File, SchemaError> {
         let package = full_name("", &descriptor.string(2)?)?;
-        if !package.is_empty() && !package.split('.').all(is_identifier) {
+        if !package.is_empty() && !is_dotted_name(&package) {
             return Err(malformed(format_args!("\"{package}\" is no valid package")));
         }
 
@@ -171,6 +170,7 @@ impl Reader<'_> {
             scope: self.scope(descriptor, [4, 5, 7], &package)?,
             package,
             is_visible: false,
+            is_descriptor: true,
         })
     }
 

@@ -101,6 +101,10 @@ impl Writer<'_> {
 
         let mut dependency_count = 0;
         for (kind, path) in &file.imports {
+            if self.schema.missing_imports.contains(path) {
+                continue;
+            }
+
             descriptor.bytes(if *kind == ImportKind::Option { 15 } else { 3 }, path);
 
             match kind {

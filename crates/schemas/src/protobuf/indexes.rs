@@ -28,6 +28,13 @@ impl Schema {
         found
     }
 
+    /// Whether a message is nested after a `map<>` field, so that serializers and deserializers disagree on its index.
+    #[must_use]
+    pub fn has_ambiguous_index(&self) -> bool {
+        let mut own = self.messages.iter().filter(|it| it.file == OWN_FILE);
+        own.any(|it| it.is_implicit && it.shifts_indexes)
+    }
+
     fn follow(&self, indexes: &[usize], counts: fn(&Message) -> bool) -> Option<&Message> {
         let mut found: Option<&Message> = None;
         for index in indexes {

@@ -10,13 +10,9 @@ use super::model::{Field, ImportKind, Label, Message, OWN_FILE, Schema, Syntax};
 use super::names::{joined, map_entry_name, parent, resolve, simple};
 use super::types::{SCALARS, Type};
 use super::{built_in, descriptor_reader, options, source};
-use crate::{Reference, SchemaError, Strictness};
+use crate::{Reference, SchemaError};
 
-pub(super) fn link(
-    text: &str,
-    references: &[Reference<'_>],
-    strictness: Strictness,
-) -> Result<Schema, SchemaError> {
+pub(super) fn link(text: &str, references: &[Reference<'_>]) -> Result<Schema, SchemaError> {
     let mut linker = Linker::default();
     linker.add_file(text)?;
 
@@ -34,10 +30,7 @@ pub(super) fn link(
 
     linker.add_built_in_files()?;
     linker.mark_visible_files();
-
-    if strictness == Strictness::New {
-        linker.check_imports()?;
-    }
+    linker.note_missing_imports();
 
     let mut schema = linker.schema;
     resolve_names(&mut schema);
@@ -51,11 +44,12 @@ pub(super) fn link(
         .iter()
         .any(|list| !list.encoded.is_empty())
     {
-        decode_options(&mut schema, strictness)?;
+        decode_options(&mut schema)?;
         apply_options(&mut schema);
     }
 
     mark_inline_messages(&mut schema);
+    mark_shifting_entries(&mut schema);
     Ok(schema)
 }
 
@@ -172,17 +166,11 @@ impl Linker {
         }
     }
 
-    fn check_imports(&self) -> Result<(), SchemaError> {
+    fn note_missing_imports(&mut self) {
         let imports = &self.schema.files[OWN_FILE].imports;
-        match imports
-            .iter()
-            .find(|(_, path)| !self.files_by_path.contains_key(path))
-        {
-            Some((_, path)) => Err(SchemaError::Invalid(format!(
-                "the import \"{path:.200}\" is not built in, and no reference has this name"
-            ))),
-            None => Ok(()),
-        }
+        let paths = imports.iter().map(|(_, path)| path);
+        let missing = paths.filter(|path| !self.files_by_path.contains_key(*path));
+        self.schema.missing_imports = missing.cloned().collect();
     }
 }
 
@@ -282,17 +270,12 @@ fn index_members(schema: &mut Schema) {
     }
 }
 
-fn decode_options(schema: &mut Schema, strictness: Strictness) -> Result<(), SchemaError> {
+fn decode_options(schema: &mut Schema) -> Result<(), SchemaError> {
     for id in 0..schema.option_lists.len() {
         let bytes = mem::take(&mut schema.option_lists[id].encoded);
         if !bytes.is_empty() {
             let list = &schema.option_lists[id];
-            let strictness = if list.file == OWN_FILE {
-                strictness
-            } else {
-                Strictness::Stored
-            };
-            let (settings, value_count) = options::decode(schema, list, &bytes, strictness)?;
+            let (settings, value_count) = options::decode(schema, list, &bytes)?;
             schema.count(value_count)?;
             schema.option_lists[id].settings = settings;
         }
@@ -412,6 +395,20 @@ fn mark_inline_messages(schema: &mut Schema) {
         ) {
             schema.messages[inline].is_inline = true;
             schema.extensions[id].field.is_inline = true;
+        }
+    }
+}
+
+/// Finds the entries of maps that precede another kind of message.
+fn mark_shifting_entries(schema: &mut Schema) {
+    for id in 0..schema.messages.len() {
+        let nested = schema.messages[id].scope.messages.clone();
+        let is_entry = |id: &usize| schema.messages[*id].is_map_entry;
+        let last_other = nested.iter().rposition(|id| !is_entry(id)).unwrap_or(0);
+
+        for id in &nested[..last_other] {
+            let message = &mut schema.messages[*id];
+            message.shifts_indexes = message.is_map_entry;
         }
     }
 }

@@ -3,7 +3,7 @@
 //! They lie in flat lists and name each other by their places there, which are called ids. Full names have no leading
 //! dot.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::RangeInclusive;
 
 use super::constant::{Constant, Setting};
@@ -28,6 +28,8 @@ pub struct Schema {
     pub(super) extensions_by_name: HashMap<String, usize>,
     /// The extensions, by the id of the extended message, and the number.
     pub(super) extensions_by_number: HashMap<(usize, u64), usize>,
+    /// The imports of the schema's own file that are neither built in nor among its references.
+    pub(super) missing_imports: BTreeSet<String>,
     pub(super) declaration_count: usize,
 }
 
@@ -44,6 +46,8 @@ pub(super) struct File {
     pub(super) services: Vec<Service>,
     /// Whether the schema's own file may use its types.
     pub(super) is_visible: bool,
+    /// Whether the file came as a descriptor.
+    pub(super) is_descriptor: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -108,6 +112,8 @@ pub struct Message {
     pub(super) is_implicit: bool,
     /// Whether the message is printed as a part of a field, as a map or a group.
     pub(super) is_inline: bool,
+    /// Whether the message is the entry of a map, and precedes a message whose index depends on whether it counts.
+    pub(super) shifts_indexes: bool,
     pub(super) file: usize,
     pub(super) visibility: Visibility,
     /// The oneofs, without the hidden ones that a descriptor has for each `optional` field of proto3.
@@ -439,6 +445,12 @@ impl Field {
 }
 
 impl Enum {
+    /// The name of the first value, which is the default.
+    #[must_use]
+    pub fn default_name(&self) -> Option<&str> {
+        Some(&self.values.first()?.name)
+    }
+
     /// The first of the names of a number.
     #[must_use]
     pub fn name_of(&self, number: i32) -> Option<&str> {

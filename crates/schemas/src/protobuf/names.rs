@@ -14,6 +14,16 @@ pub(super) fn is_identifier(text: &str) -> bool {
             .all(|it| it.is_ascii_alphanumeric() || it == b'_')
 }
 
+/// Whether a text is a package, or the name of a type without a leading dot. Kafka Connect makes packages of prefixes
+/// and databases, so their parts may have hyphens and begin with digits.
+pub(super) fn is_dotted_name(text: &str) -> bool {
+    text.bytes().all(is_in_dotted_name) && text.split('.').all(|part| !part.is_empty())
+}
+
+pub(super) fn is_in_dotted_name(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'.')
+}
+
 pub(super) fn check_length(name: &str) -> Result<(), SchemaError> {
     if name.len() > NAME_BYTES_MAX {
         return Err(SchemaError::TooLarge {

@@ -10,11 +10,19 @@ use super::model::{Field, OptionList, Options, Schema};
 use super::names::{resolve, simple};
 use super::types::Type;
 use super::wire::{self, Entry, FieldCount, Value};
+use crate::SchemaError;
 use crate::limits::DECLARATIONS_MAX;
-use crate::{SchemaError, Strictness};
 
 /// The levels of messages in the value of an option.
 pub(super) const OPTION_DEPTH_MAX: usize = 32;
+
+/// The standard options that Confluent's registry does not take from a descriptor.
+const DROPPED_BY_CONFLUENT: [&str; 4] = [
+    "deprecated_legacy_json_field_conflicts",
+    "lazy",
+    "unverified_lazy",
+    "weak",
+];
 
 pub(super) fn too_deep() -> SchemaError {
     SchemaError::TooLarge {
@@ -26,8 +34,8 @@ pub(super) fn too_deep() -> SchemaError {
 /// The bytes of a list of options.
 pub(super) struct Encoded<'a> {
     pub(super) bytes: Vec<u8>,
-    /// The settings that the bytes lack, each with the reason.
-    pub(super) refused: Vec<(&'a Setting, String)>,
+    /// The settings that the bytes lack, because nothing declares them, or with another type.
+    pub(super) unknown: Vec<&'a Setting>,
 }
 
 pub(super) fn encode<'a>(schema: &Schema, list: &'a OptionList) -> Encoded<'a> {
@@ -39,28 +47,27 @@ pub(super) fn encode<'a>(schema: &Schema, list: &'a OptionList) -> Encoded<'a> {
 
     let mut encoded = Encoded {
         bytes: Vec::new(),
-        refused: Vec::new(),
+        unknown: Vec::new(),
     };
     for setting in &list.settings {
         match encoder.setting(target, &setting.path, &setting.value) {
-            Ok(bytes) => encoded.bytes.extend(bytes),
-            Err(reason) => encoded.refused.push((setting, reason)),
+            Some(bytes) => encoded.bytes.extend(bytes),
+            None => encoded.unknown.push(setting),
         }
     }
 
     encoded
 }
 
-/// The settings that bytes hold, and the count of their values. For a stored schema, unknown fields are dropped.
+/// The settings that bytes hold, and the count of their values. Unknown fields are dropped, as Confluent's
+/// registry drops them.
 pub(super) fn decode(
     schema: &Schema,
     list: &OptionList,
     bytes: &[u8],
-    strictness: Strictness,
 ) -> Result<(Vec<Setting>, usize), SchemaError> {
     let mut decoder = Decoder {
         schema,
-        strictness,
         value_count: 0,
     };
 
@@ -119,19 +126,30 @@ pub(super) fn normalized(schema: &Schema, options: Options) -> Cow<'_, [Setting]
     };
 
     let encoded = encode(schema, list);
-    let Ok((mut settings, _)) = decode(schema, list, &encoded.bytes, Strictness::Stored) else {
+    let Ok((mut settings, _)) = decode(schema, list, &encoded.bytes) else {
         return Cow::Borrowed(&list.settings);
     };
 
-    settings.extend(
-        encoded
-            .refused
-            .into_iter()
-            .map(|(setting, _)| setting.clone()),
-    );
-
+    settings.extend(encoded.unknown.into_iter().cloned());
     settings.sort_by(|left, right| left.path.cmp(&right.path));
     Cow::Owned(settings)
+}
+
+/// The [normalized] options without those that Confluent's registry drops from a descriptor.
+pub(super) fn reduced(schema: &Schema, options: Options) -> Vec<Setting> {
+    let target = options.map(|id| schema.option_lists[id].target);
+    if matches!(target, Some("OneofOptions" | "ExtensionRangeOptions")) {
+        return Vec::new();
+    }
+
+    let is_kept = |name: &str| match name.strip_prefix('(') {
+        Some(extension) => extension.trim_start_matches('.').starts_with("confluent."),
+        None => !DROPPED_BY_CONFLUENT.contains(&name),
+    };
+
+    let mut settings = normalized(schema, options).into_owned();
+    settings.retain(|it| is_kept(&it.path[0]));
+    settings
 }
 
 /// The word that a standard option such as `packed` is set to.
@@ -178,17 +196,8 @@ struct Encoder<'a> {
 }
 
 impl<'a> Encoder<'a> {
-    fn field(&self, owner: Type, name: &str) -> Result<&'a Field, String> {
-        let message = self
-            .schema
-            .message_of(owner)
-            .ok_or_else(|| format!("{name} is set in what is no message"))?;
-
-        if name.contains('/') {
-            return Err(format!(
-                "the short form {name} of an Any is not supported; set type_url and value"
-            ));
-        }
+    fn field(&self, owner: Type, name: &str) -> Option<&'a Field> {
+        let message = self.schema.message_of(owner)?;
 
         if !name.starts_with(['(', '[']) {
             // The text format calls a group by the name of its message.
@@ -197,8 +206,7 @@ impl<'a> Encoder<'a> {
                     .field_named(&name.to_lowercase())
                     .filter(|it| it.is_delimited)
             };
-            let field = message.field_named(name).or_else(group);
-            return field.ok_or_else(|| format!("{} has no field {name}", message.full_name));
+            return message.field_named(name).or_else(group);
         }
 
         let find = |full_name: &str| {
@@ -207,15 +215,10 @@ impl<'a> Encoder<'a> {
             (extension.extendee.kind == owner).then_some(&extension.field)
         };
 
-        resolve(self.scope, &name[1..name.len() - 1], find).ok_or_else(|| {
-            format!(
-                "neither the schema nor its references declare {name} as an extension of {}",
-                message.full_name
-            )
-        })
+        resolve(self.scope, &name[1..name.len() - 1], find)
     }
 
-    fn setting(&self, owner: Type, path: &[String], value: &Constant) -> Result<Vec<u8>, String> {
+    fn setting(&self, owner: Type, path: &[String], value: &Constant) -> Option<Vec<u8>> {
         let field = self.field(owner, &path[0])?;
         let mut bytes = Vec::new();
 
@@ -226,10 +229,10 @@ impl<'a> Encoder<'a> {
             wire::put(&mut bytes, field.number, nested(field, &inner));
         }
 
-        Ok(bytes)
+        Some(bytes)
     }
 
-    fn value(&self, bytes: &mut Vec<u8>, field: &Field, value: &Constant) -> Result<(), String> {
+    fn value(&self, bytes: &mut Vec<u8>, field: &Field, value: &Constant) -> Option<()> {
         match (value, field.kind) {
             (Constant::List(items), _) if field.is_repeated() => {
                 items
@@ -243,29 +246,15 @@ impl<'a> Encoder<'a> {
                 }
                 wire::put(bytes, field.number, nested(field, &inner));
             }
-            _ => {
-                let mismatch = || {
-                    format!(
-                        "{} needs a value of the type {}",
-                        field.name, field.type_name
-                    )
-                };
-
-                wire::put(
-                    bytes,
-                    field.number,
-                    value.encode(self.schema, field.kind).ok_or_else(mismatch)?,
-                );
-            }
+            _ => wire::put(bytes, field.number, value.encode(self.schema, field.kind)?),
         }
 
-        Ok(())
+        Some(())
     }
 }
 
 struct Decoder<'a> {
     schema: &'a Schema,
-    strictness: Strictness,
     value_count: usize,
 }
 
@@ -310,14 +299,7 @@ impl<'a> Decoder<'a> {
                 .field(owner, number)
                 .filter(|(_, field)| field.kind != Type::Unknown);
             let Some((name, field)) = known else {
-                if self.strictness == Strictness::Stored {
-                    continue;
-                }
-
-                let owner = self.schema.full_name_of(owner).unwrap_or_default();
-                return Err(invalid(format_args!(
-                    "no reference declares the field {number} of {owner}"
-                )));
+                continue;
             };
 
             // Some serializers write a default value of proto3, and others leave it out.
@@ -400,10 +382,6 @@ impl<'a> Decoder<'a> {
             return self
                 .members(field.kind, &merged, depth + 1)
                 .map(Constant::Message);
-        }
-
-        if values.len() > 1 && self.strictness == Strictness::New {
-            return Err(invalid(format_args!("{} is set twice", field.name)));
         }
 
         Constant::decode(self.schema, field.kind, values[values.len() - 1].1).ok_or_else(mismatch)

@@ -2,6 +2,8 @@
 //!
 //! There is one difference. Records address messages by their place in a descriptor, where groups and the entries of
 //! maps count, too. So a message that precedes such a field is printed before it, and not at the end of its block.
+//!
+//! Java counts the messages that a text declares. So a declared entry becomes `map<>` only if that changes no index.
 
 use std::borrow::Cow;
 use std::collections::{HashMap, VecDeque};
@@ -24,8 +26,19 @@ pub(super) enum Style {
     Canonical,
     /// Types have their full names, options have one spelling, and all but messages and enums is sorted.
     Normalized,
-    /// Also ignores the places of groups and map entries, and the order of enums, which other registries do not keep.
+    /// Normalized, and every map is a `map<>`, even if that changes indexes.
+    Folded,
+    /// Normalized, and ignores the places of groups and of `map<>` fields, and the order of enums, which other
+    /// registries do not keep.
     Lookup,
+    /// Like `Lookup`, without what Confluent's registry drops from a descriptor.
+    Reduced,
+}
+
+impl Style {
+    fn is_for_lookup(self) -> bool {
+        matches!(self, Self::Lookup | Self::Reduced)
+    }
 }
 
 pub(super) fn print(schema: &Schema, file: usize, style: Style) -> String {
@@ -115,8 +128,24 @@ impl<'a> Printer<'a> {
     fn settings(&self, options: Options) -> Cow<'a, [Setting]> {
         match self.style {
             Style::Canonical => Cow::Borrowed(self.schema.settings(options)),
-            Style::Normalized | Style::Lookup => options::normalized(self.schema, options),
+            Style::Normalized | Style::Folded | Style::Lookup => {
+                options::normalized(self.schema, options)
+            }
+            Style::Reduced => Cow::Owned(options::reduced(self.schema, options)),
         }
+    }
+
+    /// Whether a message is printed as a part of its field.
+    fn is_inline(&self, message: &Message) -> bool {
+        let keeps_place =
+            message.shifts_indexes && !message.is_implicit && self.style != Style::Folded;
+        message.is_inline && !keeps_place
+    }
+
+    /// The message that is printed as a part of a field.
+    fn inline_message(&self, field: &Field) -> Option<&'a Message> {
+        let message = self.schema.message_of(field.kind)?;
+        (field.is_inline && self.is_inline(message)).then_some(message)
     }
 
     fn options(&mut self, options: Options) {
@@ -127,12 +156,14 @@ impl<'a> Printer<'a> {
 
     fn file(&mut self, file: &'a File) {
         // A descriptor does not say whether the text named proto2.
-        let shows_proto2 = self.style == Style::Canonical && file.syntax.is_some();
+        let shows_proto2 = match self.style {
+            Style::Canonical => file.syntax.is_some(),
+            Style::Normalized | Style::Folded => true,
+            Style::Lookup | Style::Reduced => false,
+        };
 
         match self.syntax {
-            Syntax::Proto2 if shows_proto2 || self.style == Style::Normalized => {
-                self.line("syntax = \"proto2\";")
-            }
+            Syntax::Proto2 if shows_proto2 => self.line("syntax = \"proto2\";"),
             Syntax::Proto2 => {}
             Syntax::Proto3 => self.line("syntax = \"proto3\";"),
             Syntax::Edition(year, _) => self.line(&format!("edition = \"{year}\";")),
@@ -143,7 +174,11 @@ impl<'a> Printer<'a> {
         }
 
         self.section();
-        let mut imports = self.sorted(&file.imports, |import| *import);
+        let imports = file.imports.iter().map(|(kind, path)| match kind {
+            ImportKind::Weak if self.style == Style::Reduced => (ImportKind::Plain, path),
+            _ => (*kind, path),
+        });
+        let mut imports = self.sorted(imports, |import| *import);
         imports.sort_by_key(|(kind, _)| *kind);
 
         for (kind, path) in imports {
@@ -178,7 +213,7 @@ impl<'a> Printer<'a> {
                 .messages
                 .iter()
                 .copied()
-                .filter(|id| !self.schema.messages[*id].is_inline)
+                .filter(|id| !self.is_inline(&self.schema.messages[*id]))
                 .collect(),
         }
     }
@@ -186,7 +221,9 @@ impl<'a> Printer<'a> {
     /// The place of the first message that is printed as a part of one of these fields.
     fn inline_place(&self, fields: &[&Field], pending: &PendingMessages) -> Option<usize> {
         let place = |field: &&Field| match field.kind {
-            Type::Message(id) if field.is_inline && self.style != Style::Lookup => {
+            Type::Message(id)
+                if self.inline_message(field).is_some() && !self.style.is_for_lookup() =>
+            {
                 pending.places.get(&id).copied()
             }
             _ => None,
@@ -242,7 +279,7 @@ impl<'a> Printer<'a> {
 
         let mut enums: Vec<&Enum> = scope.enums.iter().map(|id| &schema.enums[*id]).collect();
 
-        if self.style == Style::Lookup {
+        if self.style.is_for_lookup() {
             enums.sort_by_key(|it| &it.full_name);
         }
 
@@ -324,12 +361,7 @@ impl<'a> Printer<'a> {
         );
         let type_name = |field: &Field| self.type_name(field.kind, &field.type_name);
 
-        let inline_message = if field.is_inline {
-            self.schema.message_of(field.kind)
-        } else {
-            None
-        };
-        match inline_message {
+        match self.inline_message(field) {
             Some(group) if field.is_group => {
                 self.open(&format!("{label}group {} {rest}", simple(&group.full_name)));
                 self.body(group);
@@ -429,7 +461,7 @@ impl<'a> Printer<'a> {
             });
             let head = format!("rpc {} ({request}) returns ({response})", method.name);
 
-            if method.options.is_none() {
+            if self.settings(method.options).is_empty() {
                 self.line(&format!("{head};"));
             } else {
                 self.open(&head);

@@ -1,7 +1,7 @@
 //! Splits the text of a `.proto` file into words, strings and symbols.
 
 use super::constant;
-use super::names::{check_length, is_identifier};
+use super::names::{check_length, is_dotted_name, is_identifier, is_in_dotted_name};
 use crate::SchemaError;
 
 /// The tokens of a text, and a place among them.
@@ -132,19 +132,37 @@ impl<'a> Tokens<'a> {
     }
 
     pub(super) fn dotted_name(&mut self) -> Result<String, SchemaError> {
-        let mut name = self.identifier()?;
-        while self.consume(".") {
-            name = format!("{name}.{}", self.identifier()?);
-            check_length(&name)?;
+        if self.peek(0).starts_with('.') {
+            return Err(self.error("a name"));
         }
 
-        Ok(name)
+        self.type_name()
     }
 
-    /// A name that may begin with a dot.
+    /// A name that may begin with a dot. A part such as `shop-db` or `2024_archive` consists of several tokens.
     pub(super) fn type_name(&mut self) -> Result<String, SchemaError> {
-        let dot = if self.consume(".") { "." } else { "" };
-        Ok(format!("{dot}{}", self.dotted_name()?))
+        let first = self.next;
+        let mut name = String::new();
+        let mut end = 0;
+        while let Some(&(position, token)) = self.tokens.get(self.next) {
+            let is_at_dot = name.ends_with('.') || token.starts_with('.');
+            let continues = name.is_empty() || position == end || is_at_dot;
+            if !continues || !token.bytes().all(is_in_dotted_name) {
+                break;
+            }
+
+            name.push_str(token);
+            check_length(name.trim_start_matches('.'))?;
+            end = position + token.len();
+            self.next += 1;
+        }
+
+        if is_dotted_name(name.strip_prefix('.').unwrap_or(&name)) {
+            Ok(name)
+        } else {
+            self.next = first;
+            Err(self.error("a name"))
+        }
     }
 
     pub(super) fn int32(&mut self) -> Result<i32, SchemaError> {

@@ -1,7 +1,7 @@
 //! The rules of the language that the schema's own file must keep if it is new.
 //!
-//! Together they are what a client's pool of descriptors relies on. Rules of style, and those on where a feature of the
-//! editions may be set, are left to the compiler.
+//! They are those without which Java's clients cannot use the schema. `protoc` has more, but Confluent's registry does
+//! not apply them, and the schemas of Kafka Connect break some.
 
 use std::collections::{HashMap, HashSet};
 use std::ops::RangeInclusive;
@@ -15,10 +15,9 @@ use super::names::{joined, parent, simple};
 use super::options;
 use super::types::Type;
 use super::wire::FIELD_NUMBER_MAX;
-use crate::{SchemaError, Strictness};
+use crate::SchemaError;
 
 const FIELD_NUMBERS: RangeInclusive<i64> = 1..=FIELD_NUMBER_MAX.cast_signed();
-const NUMBERS_OF_THE_IMPLEMENTATION: RangeInclusive<u64> = 19_000..=19_999;
 
 type Checked = Result<(), SchemaError>;
 
@@ -36,12 +35,9 @@ pub(super) fn check(schema: &Schema) -> Checked {
         }
     }
 
-    let file_enum_type =
-        options::feature(schema.settings(schema.files[OWN_FILE].options), "enum_type");
     let checker = Checker {
         schema,
         syntax: schema.syntax(OWN_FILE),
-        file_enum_type,
         extension_ranges,
     };
 
@@ -91,6 +87,38 @@ fn check_distinct<'a>(scope: &str, names: impl IntoIterator<Item = &'a str>) -> 
     }
 }
 
+fn check_ranges<'a>(
+    path: &str,
+    ranges: impl IntoIterator<Item = &'a RangeInclusive<i64>>,
+) -> Checked {
+    let is_reversed = ranges.into_iter().any(RangeInclusive::is_empty);
+    refuse_if(is_reversed, path, "has a range that ends before its start")
+}
+
+fn check_numbers(message: &Message) -> Checked {
+    let path = &message.full_name;
+    let extension_ranges = message.extension_ranges.iter().map(|(range, _)| range);
+    let mut ranges = extension_ranges.chain(&message.reserved.ranges);
+    check_ranges(path, ranges.clone())?;
+
+    let are_valid =
+        ranges.all(|it| FIELD_NUMBERS.contains(it.start()) && FIELD_NUMBERS.contains(it.end()));
+    refuse_if(
+        !are_valid,
+        path,
+        "has a range beyond the numbers from 1 to 536870911",
+    )?;
+
+    let mut numbers = HashSet::new();
+    match message.fields.iter().find(|it| !numbers.insert(it.number)) {
+        Some(field) => refuse(
+            &joined(path, &field.name),
+            "has the number of another field",
+        ),
+        None => Ok(()),
+    }
+}
+
 /// Ranges of numbers, sorted by their starts.
 struct Ranges<'a>(Vec<&'a RangeInclusive<i64>>);
 
@@ -99,20 +127,6 @@ impl<'a> Ranges<'a> {
         let mut ranges: Vec<_> = ranges.into_iter().collect();
         ranges.sort_by_key(|range| range.start());
         Self(ranges)
-    }
-
-    fn check(&self, path: &str) -> Checked {
-        refuse_if(
-            self.0.iter().any(|it| it.is_empty()),
-            path,
-            "has a range that ends before its start",
-        )?;
-
-        refuse_if(
-            self.0.windows(2).any(|it| it[0].end() >= it[1].start()),
-            path,
-            "has ranges that overlap",
-        )
     }
 
     fn contains(&self, number: i64) -> bool {
@@ -126,8 +140,6 @@ impl<'a> Ranges<'a> {
 struct Checker<'a> {
     schema: &'a Schema,
     syntax: Syntax,
-    /// The feature that the file sets for all its enums.
-    file_enum_type: Option<&'a str>,
     /// The extension ranges, by the ids of the messages that the file extends.
     extension_ranges: HashMap<usize, Ranges<'a>>,
 }
@@ -140,16 +152,11 @@ impl<'a> Checker<'a> {
         )
     }
 
-    /// The names in a scope. The values of an enum are in the scope around it.
+    /// The names in a scope. For Java, the values of an enum are not among them.
     fn names_in(&self, scope: &'a Scope) -> impl Iterator<Item = &'a str> {
         let schema = self.schema;
         let messages = schema.messages_in(scope).map(|it| simple(&it.full_name));
         let enums = scope.enums.iter().map(|id| &schema.enums[*id]);
-        let values = enums
-            .clone()
-            .flat_map(|it| &it.values)
-            .map(|it| it.name.as_str());
-
         let extensions = scope
             .extensions
             .iter()
@@ -157,16 +164,12 @@ impl<'a> Checker<'a> {
 
         messages
             .chain(enums.map(|it| simple(&it.full_name)))
-            .chain(values)
             .chain(extensions)
     }
 
     fn file(&self) -> Checked {
         let file = &self.schema.files[OWN_FILE];
-        let mut paths = HashSet::new();
         for (kind, path) in &file.imports {
-            refuse_if(!paths.insert(path), path, "is imported twice")?;
-
             let is_too_new = *kind == ImportKind::Option && self.is_before_2024();
             refuse_if(
                 is_too_new,
@@ -216,7 +219,13 @@ impl<'a> Checker<'a> {
 
     fn type_name(&self, path: &str, kind: Type, written: &str) -> Checked {
         if kind == Type::Unknown {
-            return Err(SchemaError::UndefinedType(written.to_owned()));
+            return Err(match self.schema.missing_imports.first() {
+                Some(import) => SchemaError::Invalid(format!(
+                    "the type {written:.200} is not defined: the import \"{import:.200}\" is not built in, and no \
+                     reference has this name"
+                )),
+                None => SchemaError::UndefinedType(written.to_owned()),
+            });
         }
 
         match file_of(self.schema, kind)
@@ -271,13 +280,6 @@ impl<'a> Checker<'a> {
             "has a oneof without fields",
         )?;
 
-        let is_extensible = !message.extension_ranges.is_empty();
-        refuse_if(
-            is_extensible && self.syntax == Syntax::Proto3,
-            path,
-            "has extension ranges, which proto3 lacks",
-        )?;
-
         let is_set = options::word(
             self.schema.settings(message.options),
             "message_set_wire_format",
@@ -287,7 +289,7 @@ impl<'a> Checker<'a> {
             path,
             "has the option message_set_wire_format, which is not supported",
         )?;
-        self.numbers_and_names(message)?;
+        check_numbers(message)?;
 
         for field in &message.fields {
             let path = joined(path, &field.name);
@@ -316,57 +318,6 @@ impl<'a> Checker<'a> {
         Ok(())
     }
 
-    fn numbers_and_names(&self, message: &Message) -> Checked {
-        let extension_ranges = message.extension_ranges.iter().map(|(range, _)| range);
-        let ranges = Ranges::new(extension_ranges.chain(&message.reserved.ranges));
-        ranges.check(&message.full_name)?;
-
-        let are_valid = ranges
-            .0
-            .iter()
-            .all(|it| FIELD_NUMBERS.contains(it.start()) && FIELD_NUMBERS.contains(it.end()));
-        refuse_if(
-            !are_valid,
-            &message.full_name,
-            "has a range beyond the numbers from 1 to 536870911",
-        )?;
-
-        let reserved_names: HashSet<&String> = message.reserved.names.iter().collect();
-        let settings = self.schema.settings(message.options);
-        let is_legacy =
-            options::word(settings, "deprecated_legacy_json_field_conflicts") == Some("true");
-
-        let has_distinct_json_names = self.syntax == Syntax::Proto3 && !is_legacy;
-        let mut numbers = HashSet::new();
-        let mut json_names = HashSet::new();
-        for field in &message.fields {
-            let path = joined(&message.full_name, &field.name);
-            refuse_if(
-                !numbers.insert(field.number),
-                &path,
-                "has the number of another field",
-            )?;
-
-            let is_taken = ranges.contains(field.number.cast_signed());
-            refuse_if(
-                is_taken,
-                &path,
-                "has a number that is reserved, or meant for extensions",
-            )?;
-
-            refuse_if(
-                reserved_names.contains(&field.name),
-                &path,
-                "has a reserved name",
-            )?;
-
-            let clashes = has_distinct_json_names && !json_names.insert(field.json_name());
-            refuse_if(clashes, &path, "has the JSON name of another field")?;
-        }
-
-        Ok(())
-    }
-
     fn label(&self, path: &str, field: &Field, needs_label: bool) -> Checked {
         let problem = match (field.label, self.syntax) {
             (None, _) if needs_label => {
@@ -386,13 +337,8 @@ impl<'a> Checker<'a> {
     }
 
     fn field(&self, path: &str, field: &Field) -> Checked {
-        let is_valid = FIELD_NUMBERS.contains(&field.number.cast_signed())
-            && !NUMBERS_OF_THE_IMPLEMENTATION.contains(&field.number);
-        refuse_if(
-            !is_valid,
-            path,
-            "needs a number from 1 to 536870911, and not from 19000 to 19999",
-        )?;
+        let is_valid = FIELD_NUMBERS.contains(&field.number.cast_signed());
+        refuse_if(!is_valid, path, "needs a number from 1 to 536870911")?;
         self.type_name(path, field.kind, &field.type_name)?;
 
         if field.is_group {
@@ -427,17 +373,6 @@ impl<'a> Checker<'a> {
             path,
             "is packed, which only repeated numbers can be",
         )?;
-
-        if let Type::Enum(id) = field.kind {
-            let is_closed = self.schema.syntax(self.schema.enums[id].file) == Syntax::Proto2;
-            let is_extension = self.schema.extensions_by_name.contains_key(path);
-            let needs_open_enum = self.syntax == Syntax::Proto3 && !is_extension;
-            refuse_if(
-                is_closed && needs_open_enum,
-                path,
-                "is in proto3, so it cannot use an enum of proto2",
-            )?;
-        }
 
         self.default(path, field)
     }
@@ -515,48 +450,9 @@ impl<'a> Checker<'a> {
         let path = &declared.full_name;
         self.visibility(path, declared.visibility)?;
 
-        let Some(first) = declared.values.first() else {
-            return refuse(path, "has no values");
-        };
-
-        let settings = self.schema.settings(declared.options);
-        let is_open = match self.syntax {
-            Syntax::Proto2 => false,
-            Syntax::Proto3 => true,
-            Syntax::Edition(..) => {
-                options::feature(settings, "enum_type").or(self.file_enum_type) != Some("CLOSED")
-            }
-        };
-
-        refuse_if(
-            is_open && first.number != 0,
-            path,
-            "is an open enum, so its first value must be 0",
-        )?;
-
-        let has_aliases = declared.by_number.len() < declared.values.len();
-        let allows_aliases = options::word(settings, "allow_alias") == Some("true");
-        refuse_if(
-            has_aliases && !allows_aliases,
-            path,
-            "uses a number twice, but lacks `option allow_alias = true;`",
-        )?;
-
-        let ranges = Ranges::new(&declared.reserved.ranges);
-        ranges.check(path)?;
-
-        let reserved_names: HashSet<&String> = declared.reserved.names.iter().collect();
-        for value in &declared.values {
-            let is_reserved =
-                ranges.contains(value.number.into()) || reserved_names.contains(&value.name);
-            refuse_if(
-                is_reserved,
-                &joined(path, &value.name),
-                "has a reserved number or name",
-            )?;
-        }
-
-        Ok(())
+        refuse_if(declared.values.is_empty(), path, "has no values")?;
+        check_ranges(path, &declared.reserved.ranges)?;
+        check_distinct(path, declared.values.iter().map(|it| it.name.as_str()))
     }
 
     fn options(&self) -> Checked {
@@ -567,14 +463,7 @@ impl<'a> Checker<'a> {
             .filter(|it| it.file == OWN_FILE)
         {
             let encoded = options::encode(self.schema, list);
-            if let Some((setting, reason)) = encoded.refused.first() {
-                return refuse(
-                    &format!("the option {:.200} is invalid:", setting.path.join(".")),
-                    reason,
-                );
-            }
-
-            options::decode(self.schema, list, &encoded.bytes, Strictness::New)?;
+            options::decode(self.schema, list, &encoded.bytes)?;
 
             let has_features = list.settings.iter().any(|it| it.path[0] == "features");
             refuse_if(

@@ -100,6 +100,11 @@ fn known_difference(subject: &str, ours: &str, theirs: &str) -> Option<&'static 
         .any(|it| theirs.contains(it));
     if theirs.contains("Invalid default") && has_union {
         Some("since Avro 1.12, a default may fit any branch of its union")
+    } else if ["Can't redefine", "Undefined name", "is not a defined name"]
+        .iter()
+        .any(|it| theirs.contains(it))
+    {
+        Some("since Avro 1.12, a definition may be repeated, or follow the use of its name")
     } else if subject != "normalised text" {
         None
     } else if theirs.contains("NullPointerException") && theirs.contains("getField") {

@@ -2,7 +2,7 @@
 
 use dohle_schemas::Strictness;
 
-use crate::{DRAFT_4, DRAFT_2020, json, parse_with, schema, validate};
+use crate::{DRAFT_4, DRAFT_2020, faults, json, parse_with, schema, validate};
 
 #[test]
 fn the_canonical_text_keeps_the_order_and_the_normalized_one_sorts() {
@@ -111,4 +111,53 @@ fn keywords_beside_a_ref_count_since_2019() {
     let rest = "'$ref':'#/$defs/a','$defs':{'a':true},'type':'null'";
     assert!(validate(&schema(&format!("{{{rest}}}")), "1").is_ok());
     assert!(validate(&schema(&format!("{{{DRAFT_2020},{rest}}}")), "1").is_err());
+}
+
+#[test]
+fn a_definition_may_be_broken_until_something_uses_it() {
+    let definitions =
+        "'definitions':{'a':{'$id':'#n','type':'null'},'b':{'type':'int'},'c':{'$ref':'#/d'}}";
+    for (target, is_valid) in [
+        ("#/definitions/a", true),
+        ("#n", true),
+        ("#/definitions/b", false),
+        ("#/definitions/c", false),
+    ] {
+        let text = format!("{{'items':{{'$ref':'{target}'}},{definitions}}}");
+        assert_eq!(
+            parse_with(&text, &[], Strictness::New).is_ok(),
+            is_valid,
+            "{target}"
+        );
+    }
+}
+
+#[test]
+fn the_lookup_text_ignores_the_spelling_of_a_fraction() {
+    let lookup = |number: &str| schema(&format!("{{'enum':[{number}]}}")).lookup_text();
+    assert_eq!(lookup("1e-07"), lookup("1E-7"));
+    assert_eq!(lookup("0.00000010"), lookup("1E-7"));
+    assert_ne!(lookup("1.0"), lookup("1"));
+}
+
+#[test]
+fn the_number_of_matching_items_may_only_widen() {
+    let array = |bound: &str| {
+        format!("{{{DRAFT_2020},'type':'array','contains':{{'type':'null'}},{bound}}}")
+    };
+    for (narrow, wide, kind) in [
+        (
+            "'minContains':3",
+            "'minContains':1",
+            "MIN_CONTAINS_INCREASED",
+        ),
+        (
+            "'maxContains':1",
+            "'maxContains':3",
+            "MAX_CONTAINS_DECREASED",
+        ),
+    ] {
+        assert_eq!(faults(&array(wide), &array(narrow))[0].kind, kind);
+        assert_eq!(faults(&array(narrow), &array(wide)), []);
+    }
 }

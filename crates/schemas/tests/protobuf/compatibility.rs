@@ -207,3 +207,18 @@ fn a_long_chain_of_messages_needs_no_stack() {
     let schema = new(&proto3(&chain));
     assert_eq!(findings(&schema, &schema), "");
 }
+
+#[test]
+fn a_renamed_oneof_keeps_its_members() {
+    let way = "oneof way { bool a = 1; bool b = 2; }";
+    let cases = [
+        (way, "oneof means { bool a = 1; bool b = 2; }", ""),
+        (
+            way,
+            "oneof means { bool a = 1; }",
+            "ONEOF_FIELD_REMOVED M.b",
+        ),
+        (way, "oneof means { bool c = 3; }", ""),
+    ];
+    check(in_message, &cases);
+}

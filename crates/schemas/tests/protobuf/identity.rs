@@ -6,7 +6,7 @@ use dohle_schemas::Strictness;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
-use crate::{new, parse, proto3, serialized};
+use crate::{model, new, parse, proto3, serialized};
 
 const ORDER: &str = r#"syntax = "proto3"; package io.confluent.shop; import "google/protobuf/timestamp.proto";
     option java_package = "shop"; enum Status { NEW = 0; }
@@ -56,14 +56,16 @@ enum Status {
 
 #[test]
 fn all_forms_of_a_schema_match() {
+    // No message follows the entry of the map.
+    let map = "map<string, Line> lines = 1;";
+    let order = ORDER
+        .replace(" message Line {}", "")
+        .replace("oneof", "message Line {} oneof");
     let entry = "message LinesEntry { option map_entry = true; string key = 1; Line value = 2; }";
-    let of_java = ORDER.replace(
-        "map<string, Line> lines = 1;",
-        &format!("repeated LinesEntry lines = 1; {entry}"),
-    );
+    let of_java = order.replace(map, &format!("repeated LinesEntry lines = 1; {entry}"));
 
-    let with_json_name = ORDER.replace("placed_at = 3", "placed_at = 3 [json_name = 'placedAt']");
-    let original = new(ORDER);
+    let with_json_name = order.replace("placed_at = 3", "placed_at = 3 [json_name = 'placedAt']");
+    let original = new(&order);
     for text in [
         of_java,
         with_json_name,
@@ -80,11 +82,11 @@ fn all_forms_of_a_schema_match() {
             .contains("\"PII\"")
     );
     assert_ne!(
-        new(&ORDER.replace("PII", "PUBLIC")).lookup_text(),
+        new(&order.replace("PII", "PUBLIC")).lookup_text(),
         original.lookup_text()
     );
     assert_ne!(
-        new(&ORDER.replace("optional", "")).lookup_text(),
+        new(&order.replace("optional", "")).lookup_text(),
         original.lookup_text()
     );
 }
@@ -105,6 +107,59 @@ fn messages_keep_their_indexes() {
     );
 }
 
+#[test]
+fn a_declared_entry_keeps_its_place_before_a_message() {
+    let entry = "message AEntry { option map_entry = true; bool key = 1; bool value = 2; }";
+    let declared = new(&proto3(&format!(
+        "message M {{ repeated AEntry a = 1; {entry} message B {{}} }}"
+    )));
+    let implicit = new(&proto3("message M { map<bool, bool> a = 1; message B {} }"));
+    let descriptor = new(&serialized(&implicit));
+    assert_ne!(declared.lookup_text(), implicit.lookup_text());
+    assert_eq!(declared.lookup_text(), descriptor.lookup_text());
+
+    for (schema, index) in [(&declared, 1), (&descriptor, 1), (&implicit, 0)] {
+        for text in [schema.canonical_text(), schema.normalized_text()] {
+            let stored = new(&text);
+            assert_eq!(
+                model(&stored).indexes_of("M.B"),
+                Some(vec![0, index]),
+                "{text}"
+            );
+            assert_eq!(model(&stored).has_ambiguous_index(), index == 0, "{text}");
+        }
+    }
+
+    assert_eq!(
+        model(&declared).folded_text(),
+        Some(implicit.normalized_text())
+    );
+    assert_eq!(model(&descriptor).folded_text(), None);
+}
+
+#[test]
+fn the_reduced_text_lacks_what_confluent_drops_from_a_descriptor() {
+    let file = |[import, field, oneof, method]: [&str; 4]| {
+        proto3(&format!(
+            "import {import} 'google/protobuf/descriptor.proto';
+             extend google.protobuf.FieldOptions {{ bool personal = 50001; }}
+             message M {{ M a = 1 [deprecated = true, (confluent.field_meta).doc = 'a' {field}];
+                          oneof o {{ {oneof} bool b = 2; }} }}
+             service S {{ rpc Get (M) returns (M) {method} }}"
+        ))
+    };
+
+    let whole = new(&file([
+        "weak",
+        ", (personal) = true, lazy = true",
+        "option (a) = 1;",
+        "{ option (b) = 1; }",
+    ]));
+    let stored = new(&file(["", "", "", ";"]));
+    assert_ne!(whole.lookup_text(), stored.lookup_text());
+    assert_eq!(model(&whole).reduced_lookup_text(), stored.lookup_text());
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 300, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
@@ -118,9 +173,13 @@ proptest! {
             prop_assert!(stored.lookup_text().len() + serialized(&stored).len() > 0);
         }
         if let Ok(schema) = parse(&text, Strictness::New) {
-            for again in [schema.canonical_text(), schema.normalized_text(), serialized(&schema)] {
+            for again in [schema.canonical_text(), schema.normalized_text()] {
                 prop_assert_eq!(new(&again).lookup_text(), schema.lookup_text());
             }
+
+            // A descriptor declares the entries of maps, and lacks the options that nothing declares.
+            let descriptor = new(&serialized(&schema));
+            prop_assert_eq!(new(&descriptor.canonical_text()).lookup_text(), descriptor.lookup_text());
         }
     }
 }

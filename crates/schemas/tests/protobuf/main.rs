@@ -6,7 +6,7 @@ mod compatibility;
 mod identity;
 mod refusals;
 
-use dohle_schemas::{Schema, SchemaError, SchemaType, Strictness};
+use dohle_schemas::{Schema, SchemaError, SchemaType, Strictness, protobuf};
 
 fn parse(text: &str, strictness: Strictness) -> Result<Schema, SchemaError> {
     Schema::parse(SchemaType::Protobuf, text, &[], strictness)
@@ -22,9 +22,13 @@ fn proto3(declarations: &str) -> String {
     format!("syntax = \"proto3\"; {declarations}")
 }
 
-fn serialized(schema: &Schema) -> String {
+fn model(schema: &Schema) -> &protobuf::Schema {
     let Schema::Protobuf(model) = schema else {
         panic!("{schema:?}")
     };
-    model.serialized()
+    model
+}
+
+fn serialized(schema: &Schema) -> String {
+    model(schema).serialized()
 }

@@ -2,31 +2,27 @@
 
 use dohle_schemas::{SchemaError, Strictness};
 
-use crate::{parse, proto3};
+use crate::{new, parse, proto3, serialized};
 
 #[test]
 fn a_stored_schema_may_break_rules_that_a_new_one_must_keep() {
     let cases = [
-        ("import 'a.proto';", "no reference has this name"),
+        (
+            "import 'a.proto'; message M { A a = 1; }",
+            "no reference has this name",
+        ),
         ("message M { A a = 1; }", "the type A is not defined"),
         (
             "message M { google.type.Date a = 1; }",
             "needs `import \"google/type/date.proto\";`",
         ),
-        ("message M {} enum E { M = 0; }", "M is declared twice"),
+        ("message M {} enum M { A = 0; }", "M is declared twice"),
+        ("enum E { A = 0; A = 1; }", "E.A is declared twice"),
         (
             "message M { bool a = 1; bool b = 1; }",
             "M.b has the number of another field",
         ),
-        ("message M { bool a = 19000; }", "M.a needs a number"),
-        (
-            "message M { bool a = 2; reserved 1 to 3; }",
-            "M.a has a number that is reserved",
-        ),
-        (
-            "message M { bool a_b = 1; bool aB = 2; }",
-            "JSON name of another field",
-        ),
+        ("message M { bool a = 0; }", "M.a needs a number"),
         ("message M { required bool a = 1; }", "M.a is required"),
         (
             "message M { bool a = 1 [default = true]; }",
@@ -37,17 +33,6 @@ fn a_stored_schema_may_break_rules_that_a_new_one_must_keep() {
             "message M { oneof o { repeated bool a = 1; } }",
             "is in a oneof",
         ),
-        ("enum E { A = 1; }", "first value must be 0"),
-        ("enum E { A = 0; B = 0; }", "allow_alias"),
-        ("option (mine) = 1;", "declare (mine)"),
-        (
-            "option java_package = 1;",
-            "needs a value of the type string",
-        ),
-        (
-            "option deprecated = true; option deprecated = true;",
-            "is set twice",
-        ),
     ];
 
     for (declarations, expected) in cases {
@@ -57,6 +42,42 @@ fn a_stored_schema_may_break_rules_that_a_new_one_must_keep() {
         assert!(error.contains(expected), "{declarations}: {error}");
         assert!(
             parse(&proto3(declarations), Strictness::Stored).is_ok(),
+            "{declarations}"
+        );
+    }
+}
+
+#[test]
+fn what_only_protoc_refuses_is_accepted_in_both_forms() {
+    for declarations in [
+        "package shop-db.public; message M { .shop-db.public.M a = 1; shop-db . public.M b = 2; }",
+        "package 1e-db.2024_archive.7; message M { map<bool, .1e-db.2024_archive.7.M> a = 1; }",
+        "message M { bool line_1 = 1; bool line1 = 2; }",
+        "message M { bool a = 19000; bool b = 2; reserved 1 to 3, 2; reserved 'b'; }",
+        "enum E { A = 1; B = 1; } enum F { A = 0; }",
+        "import 'validate.proto'; message M { bool a = 1 [(validate.rules).bool.const = true]; }",
+        "option php_generic_services = true; option deprecated = true; option deprecated = true;",
+    ] {
+        let schema = new(&proto3(declarations));
+        assert_eq!(
+            new(&schema.canonical_text()).lookup_text(),
+            schema.lookup_text()
+        );
+
+        let descriptor = new(&serialized(&schema));
+        let printed = new(&descriptor.canonical_text());
+        assert_eq!(printed.lookup_text(), descriptor.lookup_text());
+        assert!(!descriptor.canonical_text().contains("validate"));
+    }
+
+    for declarations in [
+        "package a..b;",
+        "package .a;",
+        "package a b;",
+        "message a-b {}",
+    ] {
+        assert!(
+            parse(&proto3(declarations), Strictness::Stored).is_err(),
             "{declarations}"
         );
     }

@@ -126,9 +126,13 @@ def judge(directory: Path, name: str, text: str) -> None:
         pool_with([*(it.SerializeToString() for it in imports), serialized])
 
     of_descriptor = read(encoded(own.SerializeToString()), as_descriptors)
-    require_equal("the lookup text of the descriptor", ours.lookup, of_descriptor.lookup)
-    require_equal("the normalized text of the descriptor", ours.normalized, of_descriptor.normalized)
-    for printed in (ours.canonical, of_descriptor.canonical):
+    printed_texts = [ours.canonical]
+    # Where the entry of a map precedes a message, a descriptor is another schema, and protoc refuses its text.
+    if "option map_entry = true;" not in of_descriptor.lookup:
+        require_equal("the lookup text of the descriptor", ours.lookup, of_descriptor.lookup)
+        require_equal("the normalized text of the descriptor", ours.normalized, of_descriptor.normalized)
+        printed_texts.append(of_descriptor.canonical)
+    for printed in printed_texts:
         again = compiled(directory, name, printed)[-1].SerializeToString()
         require_equal("the descriptor of our text", expected[False], comparable(pool, again, keeps_order=False))
         require_equal("our text, printed again", printed, read(printed, as_text).canonical)
