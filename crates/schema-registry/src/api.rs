@@ -105,7 +105,10 @@ pub(crate) fn freshness(state: &State, request: &ApiRequest) -> Freshness {
         {
             Freshness::LatestIfAvailable
         }
-        ("GET", [] | ["schemas", "types"] | ["associations", ..]) => Freshness::Any,
+        (
+            "GET",
+            [] | ["schemas", "types"] | ["associations", ..] | ["v1", "metadata", "version"],
+        ) => Freshness::Any,
         ("GET", ["schemas", "ids" | "guids", _] | ["schemas", "ids", _, "schema"]) => {
             Freshness::Any
         }
@@ -137,6 +140,8 @@ pub(crate) fn decide_in_former(
 
 /// Decides a request. `cluster_id` is the id of the Kafka cluster, if a broker has reported it.
 pub(crate) fn decide(state: &State, cluster_id: Option<&str>, request: &ApiRequest) -> Decided {
+    request.check_parameters()?;
+
     if let ["subjects", name, ..] = request.segments()[..] {
         settings::check_no_alias(state, &Subject::within(&request.context, name))?;
     }
@@ -203,6 +208,7 @@ fn route(state: &State, cluster_id: Option<&str>, request: &ApiRequest) -> Decid
         ("GET", ["v1", "metadata", "id"]) => {
             Ok(json!({"scope": {"path": [], "clusters": {"kafka-cluster": cluster_id}}, "id": cluster_id}).into())
         }
+        ("GET", ["v1", "metadata", "version"]) => Ok(operations::version().into()),
         ("GET", ["dohle", "status"]) => Ok(operations::status(state, request).into()),
         ("POST", ["dohle", "take-over"]) => Ok(operations::take_over(state)),
         ("PUT", ["dohle", "next-id"]) => operations::skip_ids(state, request),

@@ -5,9 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dohle_schemas::SchemaType;
 use md5::{Digest as _, Md5};
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
+
+use crate::lenient;
 
 /// A SHA-256.
 pub(crate) type Digest = [u8; 32];
@@ -19,20 +21,19 @@ pub(crate) fn digest(bytes: &[u8]) -> Digest {
         .expect("SHA-256 has 32 bytes")
 }
 
-/// Reads `null` like a missing member, because clients send both.
-pub(crate) fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
-    input: D,
-) -> Result<T, D::Error> {
-    Option::deserialize(input).map(Option::unwrap_or_default)
-}
+/// The property of the metadata in which Confluent's clients expect the number of the version.
+pub(crate) const VERSION_PROPERTY: &str = "confluent:version";
 
 /// A version that a schema uses.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
 pub(crate) struct Reference {
     /// The name by which the schema knows it.
+    #[serde(deserialize_with = "lenient::text")]
     pub(crate) name: String,
     /// The subject of the version. Unless it names a context, it is in the context of the schema.
+    #[serde(deserialize_with = "lenient::text")]
     pub(crate) subject: String,
+    #[serde(deserialize_with = "lenient::integer")]
     pub(crate) version: i32,
 }
 
@@ -41,20 +42,34 @@ pub(crate) struct Reference {
 #[serde(default)]
 pub(crate) struct Metadata {
     #[serde(
-        deserialize_with = "or_default",
+        deserialize_with = "lenient::named_texts",
         skip_serializing_if = "BTreeMap::is_empty"
     )]
     tags: BTreeMap<String, BTreeSet<String>>,
     #[serde(
-        deserialize_with = "or_default",
+        deserialize_with = "lenient::named_text",
         skip_serializing_if = "BTreeMap::is_empty"
     )]
     pub(crate) properties: BTreeMap<String, String>,
     #[serde(
-        deserialize_with = "or_default",
+        deserialize_with = "lenient::texts",
         skip_serializing_if = "BTreeSet::is_empty"
     )]
     sensitive: BTreeSet<String>,
+}
+
+impl Metadata {
+    /// Whether this metadata of a request names the version `number`, which has `stored`. Only the registry knows the
+    /// number, so a request may leave out its property.
+    pub(crate) fn matches(&self, stored: Option<&Self>, number: i32) -> bool {
+        let mut wanted = self.clone();
+        let mut stored = stored.cloned().unwrap_or_default();
+        let wanted_version = wanted.properties.remove(VERSION_PROPERTY);
+        let stored_version = stored.properties.remove(VERSION_PROPERTY);
+
+        let version = stored_version.unwrap_or_else(|| number.to_string());
+        wanted == stored && wanted_version.is_none_or(|it| it == version)
+    }
 }
 
 /// A schema with all that determines its id.
@@ -128,7 +143,17 @@ impl Content {
 pub(crate) struct StoredSchema {
     pub(crate) content: Content,
     pub(crate) guid: Uuid,
-    /// The digests of the lookup texts of the schema and of its normalized form, once a lookup has needed them. `None`
-    /// if it does not parse.
-    pub(crate) lookup_digests: [OnceCell<Option<Digest>>; 2],
+    /// The digest of each [`LookupForm`], once a lookup has needed it. `None` if the schema does not parse.
+    pub(crate) lookup_digests: [OnceCell<Option<Digest>>; 3],
+    /// Whether clients disagree on a message index, once the status has needed that.
+    pub(crate) has_ambiguous_index: OnceCell<bool>,
+}
+
+/// The text of a stored schema with which a lookup compares.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LookupForm {
+    Whole,
+    Normalized,
+    /// What Confluent's registry would have stored of a Protobuf descriptor.
+    Reduced,
 }

@@ -20,7 +20,7 @@
 //! | `settings`, `server` | what the operator has asked for; the socket and the thread |
 //! | `service`, `body`, `access` | the steps of a request; its body; logins and rights |
 //! | `api` | pure: (state, request) -> (answer, records) |
-//! | `state`, `records`, `content`, `subject`, `parsing` | pure: what the topic says, and how it says it |
+//! | `state`, `records`, `content`, `subject`, `parsing`, `lenient` | pure: what the topic says, and how it says it |
 //! | `topic` | follows the topic, and appends to it in transactions |
 
 mod access;
@@ -28,6 +28,7 @@ mod api;
 mod body;
 mod content;
 mod error;
+mod lenient;
 mod parsing;
 mod records;
 mod server;

@@ -10,7 +10,8 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
-use crate::content::{Content, Metadata, Reference, or_default};
+use crate::content::{Content, Metadata, Reference};
+use crate::lenient::or_default;
 use crate::subject::Subject;
 
 /// What a record is about.

@@ -47,6 +47,7 @@ pub struct Registry {
     url: String,
     client_tls: Result<Option<ClientTls>, String>,
     has_logins: bool,
+    topic: String,
     thread: ServerThread,
 }
 
@@ -96,6 +97,7 @@ impl Registry {
             single_request_time_max: None,
         };
 
+        let topic = settings.topic.clone();
         let thread =
             ServerThread::start("dohle-registry", listener, async move |listener, stop| {
                 let topic =
@@ -118,6 +120,7 @@ impl Registry {
             url,
             client_tls: settings.client_tls,
             has_logins,
+            topic,
             thread,
         })
     }
@@ -142,6 +145,12 @@ impl Registry {
     /// A message for the operator, if the key store does not say which certificate is the registry's own.
     pub fn client_tls(&self) -> Result<Option<ClientTls>, String> {
         self.client_tls.clone()
+    }
+
+    /// The name of the topic with the schemas.
+    #[must_use]
+    pub fn topic(&self) -> &str {
+        &self.topic
     }
 
     /// Whether callers log in with their Kafka accounts.

@@ -381,6 +381,7 @@ impl State {
                 content,
                 guid,
                 lookup_digests: Default::default(),
+                has_ambiguous_index: Default::default(),
             }),
         };
 

@@ -11,6 +11,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use dohle_client::{ClientError, Cluster, IsolationLevel, TopicReader};
+use dohle_model::Uuid;
 use dohle_protocol::ErrorCode;
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::{Instant, timeout};
@@ -24,6 +25,8 @@ use crate::state::State;
 const PATIENCE: Duration = Duration::from_secs(5);
 /// How long a request waits for the follower, which may be reading the whole topic.
 const CATCH_UP_MAX: Duration = Duration::from_secs(15);
+/// How long a request waits before it asks again which topic exists.
+const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
 /// A producer id and its epoch. Each transaction of the registry has its own.
 type Producer = (i64, i16);
@@ -33,8 +36,18 @@ type Producer = (i64, i16);
 struct Progress {
     /// The state has all records before this offset. `None` until the topic was read once.
     position: Option<i64>,
+    /// The id of the topic that the state comes from. `None` if there was no topic.
+    topic_id: Option<Uuid>,
     /// Why the follower cannot read now.
     failure: Option<ApiError>,
+}
+
+/// The end of the topic, as the brokers report it.
+#[derive(Clone, Copy, Debug, Default)]
+struct End {
+    /// The id of the topic. `None` if it does not exist.
+    topic_id: Option<Uuid>,
+    offset: i64,
 }
 
 /// What the records have said so far.
@@ -63,7 +76,7 @@ pub(crate) struct Topic {
     /// Signals that the whole topic was read.
     reloads: Notify,
     /// The last stable offset, and when the question for it has begun.
-    stable_end: Mutex<Option<(Instant, Result<i64, ApiError>)>>,
+    stable_end: Mutex<Option<(Instant, Result<End, ApiError>)>>,
     /// Whether the last such question has failed.
     is_unanswered: Cell<bool>,
 }
@@ -123,23 +136,61 @@ impl Topic {
             Some((begun, end)) if *begun > arrived => end.clone(),
             _ => {
                 let begun = Instant::now();
-                let end = self.end_offset(IsolationLevel::ReadCommitted).await;
+                let end = self.end(IsolationLevel::ReadCommitted).await;
                 self.is_unanswered.set(end.is_err());
                 latest.insert((begun, end)).1.clone()
             }
         };
         drop(latest);
 
-        self.wait_for(end?).await
+        self.reach(end?, IsolationLevel::ReadCommitted).await?;
+
+        // Both topics may have been deleted, of which the follower has seen only the first.
+        let has_forgotten_ids = self.state().has_forgotten_ids();
+        if has_forgotten_ids && !self.has_visible_guard().await? {
+            self.contents.borrow_mut().state.set_guard(false);
+        }
+
+        Ok(())
     }
 
-    /// The end offset of the topic, or zero if it does not exist.
-    async fn end_offset(&self, level: IsolationLevel) -> Result<i64, ApiError> {
+    /// Returns once the state comes from the living topic, and has its records before `end`.
+    async fn reach(&self, mut end: End, level: IsolationLevel) -> Result<(), ApiError> {
+        let deadline = Instant::now() + CATCH_UP_MAX;
+        let mut progress = self.progress.subscribe();
+
+        loop {
+            let is_same_topic = |it: &Progress| it.topic_id == end.topic_id;
+            if is_same_topic(&progress.borrow()) {
+                return self.wait_for(end.offset).await;
+            }
+
+            self.demand.notify_one();
+
+            if timeout(LOOK_AGAIN, progress.wait_for(is_same_topic))
+                .await
+                .is_err()
+            {
+                if Instant::now() >= deadline {
+                    return Err(self.lateness(end.offset));
+                }
+
+                // The follower may be the one who knows better.
+                end = self.end(level).await?;
+            }
+        }
+    }
+
+    /// The end of the topic, whose offset is zero if it does not exist.
+    async fn end(&self, level: IsolationLevel) -> Result<End, ApiError> {
         let cluster = self.cluster.operation_within("listOffsets", PATIENCE);
         loop {
             let listed = match self.open(&cluster).await {
-                Ok(None) => return Ok(0),
-                Ok(Some(reader)) => only(reader.end_offsets(&[0], level).await),
+                Ok(None) => return Ok(End::default()),
+                Ok(Some(reader)) => only(reader.end_offsets(&[0], level).await).map(|offset| End {
+                    topic_id: Some(reader.topic_id()),
+                    offset,
+                }),
                 Err(error) => Err(error),
             };
 
@@ -193,17 +244,18 @@ impl Topic {
             return Ok(());
         }
 
+        Err(self.lateness(offset))
+    }
+
+    /// Why the follower has not reached `offset`.
+    fn lateness(&self, offset: i64) -> ApiError {
         let late = format!(
             "The registry has not yet read the topic {} up to offset {offset}.",
             self.name
         );
 
-        Err(self
-            .progress
-            .borrow()
-            .failure
-            .clone()
-            .unwrap_or_else(|| Code::StoreTimedOut.because(late)))
+        let failure = self.progress.borrow().failure.clone();
+        failure.unwrap_or_else(|| Code::StoreTimedOut.because(late))
     }
 }
 

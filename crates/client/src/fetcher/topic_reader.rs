@@ -176,7 +176,8 @@ impl TopicReader {
     }
 
     /// The id of the topic, which is zero in old clusters.
-    pub(crate) fn topic_id(&self) -> Uuid {
+    #[must_use]
+    pub fn topic_id(&self) -> Uuid {
         self.topic_id
     }
 

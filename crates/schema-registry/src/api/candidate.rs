@@ -6,8 +6,9 @@ use serde_json::{Map, Value};
 
 use super::reading::Filter;
 use super::{ApiRequest, settings};
-use crate::content::{Content, Digest, Metadata, Reference, digest, or_default};
+use crate::content::{Content, Digest, LookupForm, Metadata, Reference, digest};
 use crate::error::{ApiError, Code};
+use crate::lenient::{optional_integer, or_default};
 use crate::parsing::{Dependencies, missing_reference, parse_stored};
 use crate::state::{Entry, State, named_targets};
 use crate::subject::Subject;
@@ -29,7 +30,9 @@ struct Body {
     #[serde(default, deserialize_with = "or_default")]
     references: Vec<Reference>,
     metadata: Option<Box<Metadata>>,
+    #[serde(default, deserialize_with = "optional_integer")]
     id: Option<i32>,
+    #[serde(default, deserialize_with = "optional_integer")]
     version: Option<i32>,
     #[serde(flatten)]
     others: Map<String, Value>,
@@ -51,12 +54,14 @@ pub(super) struct Candidate {
     /// The content, with the canonical text, or the normalized one. The metadata is that of the request.
     pub(super) content: Content,
     pub(super) schema: Schema,
-    /// The text as it was sent.
+    /// The text as it was sent, unless its sender counts the messages of another one.
     pub(super) original_text: String,
     /// The id and the version that the request asks for.
     pub(super) id: Option<i32>,
     pub(super) version: Option<i32>,
     is_normalized: bool,
+    /// Whether the schema came as a Protobuf descriptor.
+    pub(super) is_descriptor: bool,
 }
 
 impl Candidate {
@@ -122,6 +127,17 @@ impl Candidate {
         let dependencies = Dependencies::of(state, subject, &content)?;
         let mut schema =
             dependencies.parse(&content.type_name, &content.text, Strictness::Stored)?;
+
+        let mut original_text = content.text.clone();
+        if let Schema::Protobuf(model) = &schema
+            && request.flag("normalize")?
+            && let Some(folded) = model.folded_text()
+        {
+            schema = dependencies.parse(&content.type_name, &folded, Strictness::Stored)?;
+            original_text = folded;
+        }
+
+        let is_descriptor = matches!(&schema, Schema::Protobuf(model) if model.is_descriptor());
         let text = if is_normalized {
             schema.normalized_text()
         } else {
@@ -134,7 +150,7 @@ impl Candidate {
             content.references.dedup();
         }
 
-        let original_text = std::mem::replace(&mut content.text, text);
+        content.text = text;
 
         // Clients send 0 or -1 for none.
         let positive = |number: Option<i32>| number.filter(|number| *number > 0);
@@ -145,6 +161,7 @@ impl Candidate {
             id: positive(body.id),
             version: positive(body.version),
             is_normalized,
+            is_descriptor,
         })
     }
 
@@ -188,28 +205,75 @@ impl Candidate {
         subject: &Subject,
         filter: Filter,
     ) -> Option<Entry<'a>> {
-        let related = || {
-            let included = state
-                .versions(subject)
-                .rev()
-                .filter(|entry| filter.includes(entry.version));
-            included.filter(|entry| self.agrees_beside_text(subject, &entry.version.schema.content))
-        };
-
         let has_same_text = |entry: &Entry<'_>| {
             let stored = &entry.version.schema.content;
             stored.references.len() == self.content.references.len()
                 && (stored.text == self.content.text || stored.text == self.original_text)
         };
 
-        let saying_the_same = |schema: &Schema| {
-            let own = Some(digest(schema.lookup_text().as_bytes()));
-            related().find(|entry| lookup_digest(state, *entry, self.is_normalized) == own)
+        let form = if self.is_normalized {
+            LookupForm::Normalized
+        } else {
+            LookupForm::Whole
         };
-        let found = related()
+        let with_text = |text: String| self.find_by_text(state, subject, filter, form, &text);
+        let of_descriptor = || self.reduced_text().filter(|_| self.is_descriptor);
+
+        self.related(state, subject, filter)
             .find(has_same_text)
-            .or_else(|| saying_the_same(&self.schema));
-        found.or_else(|| saying_the_same(&self.sorted(state, subject)?))
+            .or_else(|| with_text(self.schema.lookup_text()))
+            .or_else(|| with_text(self.sorted(state, subject)?.lookup_text()))
+            .or_else(|| with_text(of_descriptor()?))
+    }
+
+    /// The version that Confluent's registry would find because it keeps less of a descriptor than this one. Only a
+    /// lookup may settle for that: a registration that changes an option makes a new version.
+    pub(super) fn find_reduced<'a>(
+        &self,
+        state: &'a State,
+        subject: &Subject,
+        filter: Filter,
+    ) -> Option<Entry<'a>> {
+        self.find_by_text(
+            state,
+            subject,
+            filter,
+            LookupForm::Reduced,
+            &self.reduced_text()?,
+        )
+    }
+
+    fn find_by_text<'a>(
+        &self,
+        state: &'a State,
+        subject: &Subject,
+        filter: Filter,
+        form: LookupForm,
+        text: &str,
+    ) -> Option<Entry<'a>> {
+        let own = Some(digest(text.as_bytes()));
+        self.related(state, subject, filter)
+            .find(|entry| lookup_digest(state, *entry, form) == own)
+    }
+
+    /// The versions that agree in all but the text, the newest first.
+    fn related<'a>(
+        &self,
+        state: &'a State,
+        subject: &Subject,
+        filter: Filter,
+    ) -> impl Iterator<Item = Entry<'a>> {
+        let versions = state.versions(subject).rev();
+        versions.filter(move |entry| {
+            filter.includes(entry.version) && self.agrees_beside_text(subject, *entry)
+        })
+    }
+
+    fn reduced_text(&self) -> Option<String> {
+        match &self.schema {
+            Schema::Protobuf(model) => Some(model.reduced_lookup_text()),
+            Schema::Avro(_) | Schema::Json(_) => None,
+        }
     }
 
     /// A JSON Schema as Karapace stores it, whatever order its clients send.
@@ -223,11 +287,11 @@ impl Candidate {
 
     /// Whether all but the text agrees with a stored schema. Serializers know neither the metadata of their schema nor,
     /// with Avro, its references. A client may have got the references with their context.
-    fn agrees_beside_text(&self, subject: &Subject, stored: &Content) -> bool {
+    fn agrees_beside_text(&self, subject: &Subject, entry: Entry<'_>) -> bool {
         let own = &self.content;
-        let has_metadata = |wanted: &Metadata| {
-            stored.metadata.as_deref().unwrap_or(&Metadata::default()) == wanted
-        };
+        let stored = &entry.version.schema.content;
+        let has_metadata =
+            |wanted: &Metadata| wanted.matches(stored.metadata.as_deref(), entry.number);
 
         own.type_name == stored.type_name
             && own.metadata.as_deref().is_none_or(has_metadata)
@@ -237,12 +301,12 @@ impl Candidate {
 }
 
 /// The digest of a version's lookup text. `None` if the version does not parse.
-fn lookup_digest(state: &State, entry: Entry<'_>, is_normalized: bool) -> Option<Digest> {
+fn lookup_digest(state: &State, entry: Entry<'_>, form: LookupForm) -> Option<Digest> {
     let stored = &entry.version.schema;
-    *stored.lookup_digests[usize::from(is_normalized)].get_or_init(|| {
+    *stored.lookup_digests[form as usize].get_or_init(|| {
         let mut schema = parse_stored(state, entry).ok()?;
 
-        if is_normalized {
+        if form == LookupForm::Normalized {
             let dependencies = Dependencies::of(state, entry.subject, &stored.content).ok()?;
             schema = dependencies
                 .parse(
@@ -253,6 +317,10 @@ fn lookup_digest(state: &State, entry: Entry<'_>, is_normalized: bool) -> Option
                 .ok()?;
         }
 
-        Some(digest(schema.lookup_text().as_bytes()))
+        let text = match &schema {
+            Schema::Protobuf(model) if form == LookupForm::Reduced => model.reduced_lookup_text(),
+            _ => schema.lookup_text(),
+        };
+        Some(digest(text.as_bytes()))
     })
 }

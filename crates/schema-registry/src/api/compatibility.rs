@@ -115,8 +115,11 @@ pub(super) fn problems(
     let mut compared_bytes = 0;
     for entry in older {
         let content = &entry.version.schema.content;
-        compared_bytes += content.text.len();
-        compared_bytes += Dependencies::of(state, subject, content).map_or(0, |it| it.size_bytes());
+        let referenced_bytes =
+            Dependencies::of(state, subject, content).map_or(0, |it| it.size_bytes());
+        let size_bytes = content.text.len() + referenced_bytes;
+        compared_bytes += size_bytes;
+        effort.allow_for(size_bytes);
 
         if compared_bytes > COMPARED_BYTES_MAX {
             return Err(too_much(&format!(

@@ -1,12 +1,15 @@
-//! The routes below `/dohle`, which Confluent's registry does not have. They are for operators.
+//! The routes for operators. Confluent's registry lacks those below `/dohle`.
 
+use dohle_schemas::{Schema, SchemaType, Strictness};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{ApiRequest, Decided, Decision, Right};
+use crate::content::{Content, StoredSchema};
 use crate::error::Code;
 use crate::records::Key;
 use crate::state::State;
+use crate::subject::Subject;
 
 pub(super) fn status(state: &State, request: &ApiRequest) -> Value {
     json!({
@@ -16,7 +19,38 @@ pub(super) fn status(state: &State, request: &ApiRequest) -> Value {
         "first_skipped_offset": state.first_skipped_offset(),
         "needs_next_id": state.has_forgotten_ids(),
         "ambiguous_ids": Vec::from_iter(state.ambiguous_ids().iter().map(|(context, id)| json!({"context": context, "id": id}))),
+        "ambiguous_indexes": ambiguous_indexes(state),
     })
+}
+
+/// The versions in which clients disagree on the index of a message.
+fn ambiguous_indexes(state: &State) -> Value {
+    let subjects = state.subjects_from(&Subject::global());
+    let entries = subjects.flat_map(|(subject, _)| state.versions(subject));
+
+    entries
+        .filter(|entry| has_ambiguous_index(&entry.version.schema))
+        .map(|entry| json!({"subject": entry.subject.as_str(), "version": entry.number, "id": entry.version.id}))
+        .collect()
+}
+
+fn has_ambiguous_index(schema: &StoredSchema) -> bool {
+    let Content {
+        type_name, text, ..
+    } = &schema.content;
+    if type_name != SchemaType::Protobuf.name() || !text.contains("map") {
+        return false;
+    }
+
+    *schema.has_ambiguous_index.get_or_init(|| {
+        let parsed = Schema::parse(SchemaType::Protobuf, text, &[], Strictness::Stored);
+        matches!(parsed, Ok(Schema::Protobuf(model)) if model.has_ambiguous_index())
+    })
+}
+
+/// The answer to `/v1/metadata/version`.
+pub(super) fn version() -> Value {
+    json!({"version": env!("CARGO_PKG_VERSION"), "commitId": "dohle"})
 }
 
 /// Accepts what other registries have written so far. It has a record even if there is nothing to accept, so that its

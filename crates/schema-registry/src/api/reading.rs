@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
 use super::{ApiRequest, Decided, settings};
-use crate::content::Reference;
+use crate::content::{Content, Reference};
 use crate::error::{ApiError, Code};
 use crate::parsing::{Dependencies, parse_stored};
 use crate::state::{Entry, State, Version, Versions};
@@ -153,32 +153,45 @@ pub(super) fn formatted(
 ) -> Result<Value, ApiError> {
     let mut members = members(request, entry)?;
     let content = &entry.version.schema.content;
-    match (
-        request.text("format"),
-        SchemaType::named(&content.type_name),
-    ) {
-        (Some("serialized"), Some(SchemaType::Protobuf)) => {
-            if let Schema::Protobuf(schema) = parse_stored(state, entry)? {
-                members.insert("schema".to_owned(), json!(schema.serialized()));
-            }
-        }
-        // Each format belongs to one type, and leaves the others as they are.
-        (None | Some("default" | "serialized"), _) => {}
-        (Some("resolved"), schema_type)
-            if schema_type != Some(SchemaType::Avro) || content.references.is_empty() => {}
-        (Some(format), _) => {
-            return Err(ApiError::unsupported(&format!(
-                "format={format:.50} for this schema"
-            )));
-        }
+    if let Some(text) = formatted_text(request, content, || parse_stored(state, entry))? {
+        members.insert("schema".to_owned(), json!(text));
     }
 
     Ok(members.into())
 }
 
+/// The text of a schema in the `format` of the request. `None` if that is the stored text.
+pub(super) fn formatted_text(
+    request: &ApiRequest,
+    content: &Content,
+    parse: impl FnOnce() -> Result<Schema, ApiError>,
+) -> Result<Option<String>, ApiError> {
+    match (
+        request.text("format"),
+        SchemaType::named(&content.type_name),
+    ) {
+        (Some("serialized"), Some(SchemaType::Protobuf)) => match parse()? {
+            Schema::Protobuf(schema) => Ok(Some(schema.serialized())),
+            Schema::Avro(_) | Schema::Json(_) => Ok(None),
+        },
+        // Each format belongs to one type, and leaves the others as they are.
+        (None | Some("default" | "serialized"), _) => Ok(None),
+        (Some("resolved"), schema_type)
+            if schema_type != Some(SchemaType::Avro) || content.references.is_empty() =>
+        {
+            Ok(None)
+        }
+        (Some(format), _) => Err(ApiError::unsupported(&format!(
+            "format={format:.50} for this schema"
+        ))),
+    }
+}
+
 pub(super) fn contexts(state: &State, request: &ApiRequest) -> Decided {
+    let prefix = request.text("contextPrefix").unwrap_or_default();
     let contexts: BTreeSet<&str> = state.contexts().chain([DEFAULT_CONTEXT]).collect();
-    request.page(contexts.into_iter(), Value::from)
+    let selected = contexts.into_iter().filter(|it| it.starts_with(prefix));
+    request.page(selected, Value::from)
 }
 
 /// The subjects that `subjectPrefix` selects.
@@ -324,15 +337,15 @@ pub(super) fn referrers(
     subject: &Subject,
     version: &str,
 ) -> Decided {
-    let filter = if version_number(version)?.is_some() {
-        Filter::All
-    } else {
-        Filter::Live
+    let wanted = Filter::of(request)?;
+    let filter = match (version_number(version)?, wanted) {
+        (None, Filter::Live) => Filter::Live,
+        _ => Filter::All,
     };
-    let live = state
-        .referrers(find(state, subject, version, filter)?)
-        .filter(|entry| !entry.version.is_deleted);
-    let ids: BTreeSet<i32> = live.map(|entry| entry.version.id).collect();
+
+    let referrers = state.referrers(find(state, subject, version, filter)?);
+    let included = referrers.filter(|entry| wanted.includes(entry.version));
+    let ids: BTreeSet<i32> = included.map(|entry| entry.version.id).collect();
     request.page(ids.into_iter(), Value::from)
 }
 

@@ -1,15 +1,16 @@
 //! Looks up and registers schemas.
 
-use dohle_schemas::Schema;
+use dohle_schemas::Strictness;
 use dohle_security::Operation;
 use serde_json::{Map, Value, json};
 
 use super::candidate::{Candidate, is_empty};
 use super::modes::{self, Mode};
 use super::reading::{self, Filter, no_schema};
-use super::{ApiRequest, Decided, Decision, Right, compatibility, settings};
-use crate::content::{Content, Metadata};
+use super::{Answer, ApiRequest, Decided, Decision, Right, compatibility, settings};
+use crate::content::{Content, Metadata, VERSION_PROPERTY};
 use crate::error::{ApiError, Code};
+use crate::parsing::Dependencies;
 use crate::records::SchemaValue;
 use crate::state::{Entry, State};
 use crate::subject::Subject;
@@ -18,8 +19,11 @@ pub(super) fn look_up(state: &State, request: &ApiRequest, subject: &Subject) ->
     let filter = Filter::of(request)?;
     let found = reading::in_any_context(state, filter, subject, |subject| {
         reading::find(state, subject, "latest", filter)?;
-        Candidate::of(state, request, subject)?
+
+        let candidate = Candidate::of(state, request, subject)?;
+        candidate
             .find(state, subject, filter)
+            .or_else(|| candidate.find_reduced(state, subject, filter))
             .ok_or_else(no_schema)
     })?;
 
@@ -43,13 +47,21 @@ pub(super) fn register(state: &State, request: &ApiRequest, subject: &Subject) -
             .is_some_and(|number| number != known.number);
         let is_import_of_another = has_other_number && mode == Mode::Import;
         if !has_other_id && !is_import_of_another {
-            return answer_for_known(request, known);
+            return answer_for_known(state, request, known);
         }
     }
 
     modes::check_writable(state, subject)?;
 
-    match (mode, candidate.id) {
+    let formatted = reading::formatted_text(request, &candidate.content, || {
+        Dependencies::of(state, subject, &candidate.content)?.parse(
+            &candidate.content.type_name,
+            &candidate.content.text,
+            Strictness::Stored,
+        )
+    })?;
+
+    let mut decision = match (mode, candidate.id) {
         (Mode::Import, Some(id)) => import(state, subject, candidate, id),
         (Mode::Import, None) => Err(Code::NotPermitted.because(format!(
             "Subject {subject} is in the mode IMPORT, in which a schema needs an id. Set the mode READWRITE."
@@ -58,13 +70,22 @@ pub(super) fn register(state: &State, request: &ApiRequest, subject: &Subject) -
             "Subject {subject} is not in import mode, so a schema cannot choose its id. Set the mode IMPORT."
         ))),
         (_, None) => add(state, subject, candidate),
+    }?;
+
+    if let (Answer::Json(answer), Some(text)) = (&mut decision.answer, formatted) {
+        answer["schema"] = json!(text);
     }
+
+    Ok(decision)
 }
 
-fn answer_for_known(request: &ApiRequest, entry: Entry<'_>) -> Decided {
-    let mut members = reading::members(request, entry)?;
-    members.remove("subject");
-    Ok(Value::from(members).into())
+fn answer_for_known(state: &State, request: &ApiRequest, entry: Entry<'_>) -> Decided {
+    let mut answer = reading::formatted(state, request, entry)?;
+    if let Some(members) = answer.as_object_mut() {
+        members.remove("subject");
+    }
+
+    Ok(answer.into())
 }
 
 fn add(state: &State, subject: &Subject, candidate: Candidate) -> Decided {
@@ -137,7 +158,7 @@ fn add(state: &State, subject: &Subject, candidate: Candidate) -> Decided {
 /// The metadata that version `number` takes from its predecessor. Clients select a version by Confluent's property.
 fn inherited(predecessor: &Metadata, number: i32) -> Metadata {
     let mut metadata = predecessor.clone();
-    if let Some(version) = metadata.properties.get_mut("confluent:version") {
+    if let Some(version) = metadata.properties.get_mut(VERSION_PROPERTY) {
         *version = number.to_string();
     }
     metadata
@@ -147,10 +168,8 @@ fn inherited(predecessor: &Metadata, number: i32) -> Metadata {
 fn import(state: &State, subject: &Subject, candidate: Candidate, id: i32) -> Decided {
     let mut content = candidate.content.clone();
 
-    // Clients that ask for text cannot read a descriptor in Base64, which has neither braces nor semicolons.
-    if !matches!(candidate.schema, Schema::Protobuf(_))
-        || candidate.original_text.contains(['{', ';'])
-    {
+    // Clients that ask for text cannot read a descriptor.
+    if !candidate.is_descriptor {
         content.text = candidate.original_text;
     }
 

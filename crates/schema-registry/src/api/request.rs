@@ -10,6 +10,16 @@ use super::Decided;
 use crate::error::{ApiError, Code};
 use crate::subject::DEFAULT_CONTEXT;
 
+/// The parameters of Confluent's that are refused. Only a change of the mode takes `force`.
+const UNSUPPORTED: [&str; 6] = [
+    "aliases",
+    "deletedAsNegative",
+    "findTags",
+    "force",
+    "recursive",
+    "ruleType",
+];
+
 #[derive(Debug)]
 pub(crate) struct ApiRequest {
     pub(crate) method: Method,
@@ -86,6 +96,29 @@ impl ApiRequest {
         value.to_ascii_lowercase().parse().map_err(invalid)
     }
 
+    /// Refuses the parameters of Confluent's that this route does not serve, unless they are false.
+    pub(super) fn check_parameters(&self) -> Result<(), ApiError> {
+        let is_served = |name: &str| {
+            name == "force"
+                && self.method == Method::PUT
+                && self.segments.first().is_some_and(|it| it == "mode")
+        };
+        let is_set = |name: &str| {
+            self.text(name)
+                .is_some_and(|it| !it.eq_ignore_ascii_case("false"))
+        };
+
+        match UNSUPPORTED
+            .into_iter()
+            .find(|name| is_set(name) && !is_served(name))
+        {
+            Some(name) => Err(ApiError::unsupported(&format!(
+                "the parameter {name} on this route"
+            ))),
+            None => Ok(()),
+        }
+    }
+
     /// The number in a parameter. `None` if it is missing or negative.
     fn count(&self, name: &str) -> Result<Option<usize>, ApiError> {
         let invalid =
@@ -121,7 +154,9 @@ impl ApiRequest {
             .strip_prefix("\u{feff}".as_bytes())
             .unwrap_or(&self.body);
 
-        serde_json::from_slice(body).map_err(|error| {
+        // Of a repeated member, the last one counts.
+        let parsed = serde_json::from_slice::<Value>(body).and_then(serde_json::from_value);
+        parsed.map_err(|error| {
             let code = if error.is_data() {
                 Code::Unsupported
             } else {

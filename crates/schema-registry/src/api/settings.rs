@@ -8,6 +8,7 @@ use super::compatibility::Level;
 use super::reading::no_subject;
 use super::{ApiRequest, Decided, Decision, Right, modes};
 use crate::error::{ApiError, Code};
+use crate::lenient;
 use crate::records::Key;
 use crate::state::State;
 use crate::subject::Subject;
@@ -138,11 +139,9 @@ pub(super) fn put(state: &State, request: &ApiRequest, scope: &Subject) -> Decid
 
     if let Some(value) = given(NORMALIZE) {
         let invalid = || Code::Unsupported.because("The setting normalize must be true or false.");
-        settings.insert(
-            NORMALIZE.to_owned(),
-            json!(value.as_bool().ok_or_else(invalid)?),
-        );
-        answer.insert(NORMALIZE.to_owned(), value.clone());
+        let is_set = lenient::boolean(value).ok_or_else(invalid)?;
+        settings.insert(NORMALIZE.to_owned(), json!(is_set));
+        answer.insert(NORMALIZE.to_owned(), json!(is_set));
     }
 
     if answer.is_empty() {

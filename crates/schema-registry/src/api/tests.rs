@@ -1,5 +1,6 @@
 //! Requests against a topic in memory, which tests can compact and read again.
 
+mod confluent;
 mod contexts;
 mod deleting;
 mod foreign;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use dohle_client::{
     ClientError, FetchPosition, FetchedBatch, IsolationLevel, TopicReader, TransactionOutcome,
 };
+use dohle_model::Uuid;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::record_batch::{BatchHeader, crc_is_right, records};
 use dohle_seams::live::LiveClock;
@@ -65,7 +66,12 @@ impl Topic {
 
     /// Logs a failure once, and not at all if it is as short as an election.
     fn report(&self, error: &ClientError, has_lasted: bool) {
-        if error.is_transient() && !has_lasted {
+        // After a deletion, requests have to wait for the next look, and must not be served from the former state.
+        let is_deleted = matches!(
+            error.code(),
+            Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId)
+        );
+        if (error.is_transient() || is_deleted) && !has_lasted {
             return;
         }
 
@@ -100,27 +106,20 @@ impl Topic {
         }
 
         let has_guard = self.has_visible_guard().await?;
-        let Some(mut reader) = self.open(&cluster).await? else {
-            if known.take().is_some_and(|cursor| cursor.last.is_some()) {
-                tracing::error!(
-                    topic = self.name,
-                    "the topic of the schema registry is gone; only known ids are still served"
-                );
+        let reader = self.open(&cluster).await?;
 
-                let state = self.state().successor(0);
-                let former = self.contents.take().into_former();
-                self.contents.replace(Contents {
-                    state,
-                    former,
-                    ..Contents::default()
-                });
-            }
+        // The topic may be back already.
+        let topic_id = reader.as_ref().map(TopicReader::topic_id);
+        if topic_id != self.progress.borrow().topic_id {
+            self.forget_topic(known.take());
+        }
 
+        let Some(mut reader) = reader else {
             let before = Troubles::of(&self.state());
             self.contents.borrow_mut().exists = false;
             self.contents.borrow_mut().state.set_guard(has_guard);
             before.report_new(&self.state());
-            self.publish(0);
+            self.publish(None, 0);
             return Ok(());
         };
 
@@ -133,7 +132,7 @@ impl Topic {
 
         let cursor = known.insert(continued);
         loop {
-            self.publish(cursor.offset);
+            self.publish(topic_id, cursor.offset);
 
             let batches = fetch(&mut reader, cursor.offset, IDLE_WAIT).await?;
             backoff.reset();
@@ -141,11 +140,6 @@ impl Topic {
             if batches.is_empty() {
                 // A former leader may answer so for ever.
                 reader.refresh().await?;
-
-                let has_forgotten_ids = self.state().has_forgotten_ids();
-                if has_forgotten_ids && !self.has_visible_guard().await? {
-                    self.contents.borrow_mut().state.set_guard(false);
-                }
             }
 
             let start = only(reader.start_offsets(&[0]).await)?;
@@ -165,9 +159,30 @@ impl Topic {
         }
     }
 
-    fn publish(&self, position: i64) {
+    /// Begins an empty state, because the topic that was read up to `cursor` is gone.
+    fn forget_topic(&self, cursor: Option<Cursor>) {
+        if cursor.is_none_or(|cursor| cursor.last.is_none()) {
+            return;
+        }
+
+        tracing::error!(
+            topic = self.name,
+            "the topic of the schema registry is gone; only known ids are still served"
+        );
+
+        let state = self.state().successor(0);
+        let former = self.contents.take().into_former();
+        self.contents.replace(Contents {
+            state,
+            former,
+            ..Contents::default()
+        });
+    }
+
+    fn publish(&self, topic_id: Option<Uuid>, position: i64) {
         let before = self.progress.send_replace(Progress {
             position: Some(position),
+            topic_id,
             failure: None,
         });
         self.is_unanswered.set(false);

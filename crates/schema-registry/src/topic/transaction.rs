@@ -137,9 +137,9 @@ impl<'a> Transaction<'a> {
             })?;
 
         transaction.producer = (answer.producer_id, answer.producer_epoch);
-        topic
-            .wait_for(topic.end_offset(IsolationLevel::ReadUncommitted).await?)
-            .await?;
+
+        let end = topic.end(IsolationLevel::ReadUncommitted).await?;
+        topic.reach(end, IsolationLevel::ReadUncommitted).await?;
 
         Ok(transaction)
     }

@@ -1,0 +1,265 @@
+//! What the clients and scripts of Confluent's registry rely on.
+
+use dohle_schemas::{Schema, SchemaType, Strictness};
+use serde_json::{Value, json};
+
+use super::{Registry, record};
+
+const WITH_MAP: &str = "syntax = 'proto3'; message M { map<bool, bool> a = 1; message Paid {} }";
+const WITH_ENTRY: &str = "syntax = 'proto3'; message M { repeated AEntry a = 1;
+    message AEntry { option map_entry = true; bool key = 1; bool value = 2; } message Paid {} }";
+
+fn protobuf(text: &str) -> Value {
+    json!({"schemaType": "PROTOBUF", "schema": text})
+}
+
+fn model(text: &str) -> dohle_schemas::protobuf::Schema {
+    match Schema::parse(SchemaType::Protobuf, text, &[], Strictness::Stored) {
+        Ok(Schema::Protobuf(model)) => model,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn descriptor(text: &str) -> Value {
+    protobuf(&model(text).serialized())
+}
+
+#[test]
+fn a_consumer_counts_messages_as_their_producer_does() {
+    let mut registry = Registry::default();
+    registry
+        .send("POST /subjects/a/versions", &protobuf(WITH_MAP))
+        .unwrap();
+    assert_eq!(
+        registry.send("POST /subjects/a", &protobuf(WITH_ENTRY)),
+        Err(40403)
+    );
+
+    // Java's serializer counts no entries if it asks for normalization. The senders of descriptors always do.
+    for (query, body, index) in [
+        ("", protobuf(WITH_ENTRY), 1),
+        ("", descriptor(WITH_MAP), 1),
+        ("?normalize=true", descriptor(WITH_MAP), 1),
+        ("?normalize=true", protobuf(WITH_ENTRY), 0),
+    ] {
+        let answer = registry
+            .send(&format!("POST /subjects/a/versions{query}"), &body)
+            .unwrap();
+        let stored = model(answer["schema"].as_str().unwrap());
+        assert_eq!(
+            stored.indexes_of("M.Paid"),
+            Some(vec![0, index]),
+            "{query} {body}"
+        );
+    }
+
+    assert_eq!(registry.call("GET /subjects/a/versions"), Ok(json!([1, 2])));
+    assert_eq!(
+        registry.call("GET /dohle/status").unwrap()["ambiguous_indexes"],
+        json!([{"subject": "a", "version": 1, "id": 1}])
+    );
+}
+
+#[test]
+fn custom_options_do_not_hide_a_schema() {
+    let file = |options: &str| {
+        format!(
+            "syntax = 'proto3'; import 'google/protobuf/descriptor.proto';
+             extend google.protobuf.FieldOptions {{ bool personal = 50001; }} message M {{ bool a = 1 {options}; }}"
+        )
+    };
+    let [plain, marked] = ["", "[(personal) = true]"].map(file);
+
+    let mut registry = Registry::default();
+    for (line, body, version) in [
+        ("POST /subjects/a/versions", protobuf(&plain), 1),
+        ("POST /subjects/a/versions", descriptor(&marked), 1),
+        ("POST /subjects/a/versions", protobuf(&marked), 2),
+        ("POST /subjects/a", descriptor(&marked), 2),
+        ("POST /subjects/b/versions", descriptor(&marked), 1),
+        ("POST /subjects/b", protobuf(&plain), 1),
+        ("POST /subjects/b/versions", protobuf(&plain), 2),
+    ] {
+        assert_eq!(
+            registry.send(line, &body).unwrap()["version"],
+            version,
+            "{line} {body}"
+        );
+    }
+}
+
+#[test]
+fn a_lookup_need_not_know_the_version_in_the_metadata() {
+    let with =
+        |properties: Value| json!({"schema": "\"int\"", "metadata": {"properties": properties}});
+    let mut registry = Registry::default();
+    registry
+        .send(
+            "POST /subjects/a/versions",
+            &with(json!({"a": "b", "confluent:version": "1"})),
+        )
+        .unwrap();
+
+    for (properties, is_found) in [
+        (json!({"a": "b"}), true),
+        (json!({"a": "b", "confluent:version": "1"}), true),
+        (json!({"a": "b", "confluent:version": "2"}), false),
+        (json!({"a": "c"}), false),
+    ] {
+        assert_eq!(
+            registry.send("POST /subjects/a", &with(properties)).is_ok(),
+            is_found
+        );
+    }
+}
+
+#[test]
+fn scalars_may_have_another_type() {
+    let mut registry = Registry::default();
+    registry.register("7", &record(&[])).unwrap();
+
+    let body = |version: Value| {
+        json!({
+            "schema": "[\"Order\"]",
+            "id": "",
+            "version": "1",
+            "references": [{"name": "Order", "subject": 7, "version": version}],
+            "metadata": {"properties": {"major": 2, "draft": true, "owner": null}, "tags": {"a": [1]}},
+        })
+    };
+
+    for version in [json!("1"), json!(1.0), json!("-1")] {
+        let answer = registry
+            .send("POST /subjects/a/versions", &body(version))
+            .unwrap();
+        assert_eq!(
+            answer["references"],
+            json!([{"name": "Order", "subject": "7", "version": 1}])
+        );
+        assert_eq!(
+            answer["metadata"],
+            json!({"properties": {"major": "2", "draft": "true"}, "tags": {"a": ["1"]}})
+        );
+    }
+
+    assert!(
+        registry
+            .send("POST /subjects/a/versions", &body(json!("one")))
+            .is_err()
+    );
+    assert_eq!(
+        registry.send("PUT /config", &json!({"normalize": "true"})),
+        Ok(json!({"normalize": true}))
+    );
+}
+
+#[test]
+fn each_parameter_is_served_or_refused_by_name() {
+    let mut registry = Registry::default();
+    registry.register("a", &record(&[])).unwrap();
+    registry.register(":.team:a", &record(&[])).unwrap();
+
+    let referrer = json!({"schema": "[\"Order\"]", "references": [{"name": "Order", "subject": "a", "version": 1}]});
+    registry
+        .send("POST /subjects/b/versions", &referrer)
+        .unwrap();
+    registry.call("DELETE /subjects/b").unwrap();
+
+    for (line, answer) in [
+        ("GET /contexts?contextPrefix=.te", json!([".team"])),
+        ("GET /subjects/a/versions/1/referencedby", json!([])),
+        (
+            "GET /subjects/a/versions/1/referencedby?deleted=true",
+            json!([2]),
+        ),
+        (
+            "GET /subjects/a/versions?deletedAsNegative=False",
+            json!([1]),
+        ),
+    ] {
+        assert_eq!(registry.call(line), Ok(answer), "{line}");
+    }
+
+    for (line, name) in [
+        ("DELETE /mode/:.team:?recursive=true", "recursive"),
+        ("POST /subjects/a/versions?force=true", "force"),
+        ("GET /schemas?aliases=true", "aliases"),
+        ("GET /schemas?ruleType=CEL", "ruleType"),
+        ("GET /schemas/ids/1?findTags=PII", "findTags"),
+    ] {
+        let message = registry.decide(line, &referrer).unwrap_err().message;
+        assert!(message.contains(name), "{message}");
+    }
+
+    for _ in 0..2 {
+        let answer = registry
+            .send(
+                "POST /subjects/c/versions?format=serialized",
+                &protobuf(WITH_MAP),
+            )
+            .unwrap();
+        assert!(model(answer["schema"].as_str().unwrap()).is_descriptor());
+    }
+
+    assert!(registry.call("GET /v1/metadata/version").unwrap()["version"].is_string());
+}
+
+#[test]
+fn a_wide_table_has_200_versions_under_full_transitive() {
+    let avro =
+        |number| format!(r#"{{"name":"c{number}","type":["null","string"],"default":null}}"#);
+    let proto = |number| format!("string c{number} = {number};");
+    let json = |number| {
+        format!(
+            r#""c{number}":{{"oneOf":[{{"type":"null"}},{{"type":"string","maxLength":{number}}}]}}"#
+        )
+    };
+    let columns = |column: &dyn Fn(usize) -> String, separator| {
+        Vec::from_iter((1..=1000).map(column)).join(separator)
+    };
+
+    for (kind, text) in [
+        (
+            "AVRO",
+            format!(
+                r#"{{"type":"record","name":"R","doc":"NUMBER","fields":[{}]}}"#,
+                columns(&avro, ",")
+            ),
+        ),
+        (
+            "PROTOBUF",
+            format!(
+                "syntax = 'proto3'; message R {{ {} reserved 2NUMBER000; }}",
+                columns(&proto, "")
+            ),
+        ),
+        (
+            "JSON",
+            format!(
+                r#"{{"type":"object","title":"NUMBER","properties":{{{}}}}}"#,
+                columns(&json, ",")
+            ),
+        ),
+    ] {
+        let version = |number: usize| text.replace("NUMBER", &number.to_string());
+        let mut registry = Registry::default();
+        for number in 1..200 {
+            let key = json!({"keytype": "SCHEMA", "subject": "a", "version": number, "magic": 1});
+            let value = json!({"subject": "a", "version": number, "id": number, "schemaType": kind, "schema": version(number)});
+            registry.append_foreign(&key.to_string(), Some(value));
+        }
+
+        registry.call("POST /dohle/take-over").unwrap();
+        registry
+            .send("PUT /config", &json!({"compatibility": "FULL_TRANSITIVE"}))
+            .unwrap();
+
+        let body = json!({"schemaType": kind, "schema": version(200)});
+        let answer = registry.send("POST /subjects/a/versions", &body);
+        assert_eq!(
+            answer.map(|it| it["version"].clone()),
+            Ok(json!(200)),
+            "{kind}"
+        );
+    }
+}
