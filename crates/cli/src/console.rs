@@ -61,7 +61,9 @@ pub(crate) fn with_registry(
     };
 
     match registry.client_tls() {
-        Ok(tls) => settings.with_own_registry(registry.url(), tls, registry.has_logins()),
+        Ok(tls) => {
+            settings.with_own_registry(registry.url(), registry.topic(), tls, registry.has_logins())
+        }
         Err(error) => {
             tracing::warn!(error, "the console cannot use the schema registry");
             settings

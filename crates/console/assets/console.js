@@ -88,7 +88,9 @@ function noteTime(part, time) {
   times.set(part, time);
   const all = [...times].filter(([other]) => other.isConnected).map(([, other]) => other ?? NaN);
   const [oldest, label] = [Math.min(...all), document.getElementById("as-of")];
-  if (label && Number.isFinite(oldest)) label.textContent = `As of ${new Date(oldest).toISOString().slice(11, 19)} UTC`;
+  if (!label || !Number.isFinite(oldest)) return;
+  label.dataset.ms = String(oldest);
+  label.textContent = `As of ${new Date(oldest).toISOString().slice(11, 19)} UTC`;
 }
 
 /** Completes as soon as the page is visible. */

@@ -1,16 +1,18 @@
 //! The client of a schema registry with Confluent's REST interface.
 //!
 //! Its addresses come from the console's settings alone. So do its credentials, unless it is the registry of the same
-//! node, which gets those of the viewer. The console only reads.
+//! node, which gets those of the viewer. Only the registry of the same process takes changes.
 //!
 //! | File | Job |
 //! | --- | --- |
 //! | `settings` | the addresses and the credentials |
 //! | `schemas`, `cache` | a schema with its references, and the responses that are kept |
 //! | `subjects` | subjects and their versions, which are never kept |
+//! | `changes` | registering, setting a level, and deleting |
 //! | `decoder` | the schemas that one reader of records needs |
 
 mod cache;
+mod changes;
 mod decoder;
 mod schemas;
 mod settings;
@@ -30,12 +32,14 @@ use dohle_record_formats::SchemaError;
 use dohle_seams::Offload;
 use dohle_tls::ClientTls;
 use hyper::header::{ACCEPT, AUTHORIZATION};
+use hyper::http::request::Builder;
 use hyper::{Request, Response, StatusCode, Uri};
 use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 
 use self::cache::{Cache, Owner};
+pub(crate) use self::changes::{ChangeError, NewVersion};
 pub(crate) use self::decoder::Decoder;
 pub(crate) use self::schemas::{Fetched, Reference};
 pub use self::settings::SettingsError;
@@ -66,6 +70,8 @@ pub(crate) struct Registry {
     /// A lock that is held during a request, so that one connection serves all, and no schema is fetched twice.
     turn: tokio::sync::Mutex<()>,
     has_viewer_logins: bool,
+    /// Whether the registry runs in this process.
+    is_own: bool,
 }
 
 /// A registry as one viewer may use it.
@@ -170,9 +176,11 @@ impl Registry {
         network: &Arc<dyn Connect>,
         offload: &Arc<dyn Offload>,
     ) -> Result<Self, SettingsError> {
-        Ok(Self::of(vec![settings::own_server(
-            url, tls, network, offload,
-        )?]))
+        let server = settings::own_server(url, tls, network, offload)?;
+        Ok(Self {
+            is_own: true,
+            ..Self::of(vec![server])
+        })
     }
 
     fn of(servers: Vec<Server>) -> Self {
@@ -182,6 +190,7 @@ impl Registry {
             cache: Mutex::default(),
             turn: tokio::sync::Mutex::default(),
             has_viewer_logins: false,
+            is_own: false,
         }
     }
 
@@ -290,15 +299,19 @@ impl Server {
         authorization: Option<&str>,
         limits: Limits,
     ) -> Result<Response<Bytes>, HttpError> {
-        let url = format!("{}/{path}", self.url.to_string().trim_end_matches('/'));
-        let mut request = Request::get(url).header(ACCEPT, "application/json");
-
-        if let Some(authorization) = authorization {
-            request = request.header(AUTHORIZATION, authorization);
-        }
-
+        let request = self.request(path, authorization);
         self.client
             .exchange(request.body(Bytes::new())?, limits)
             .await
+    }
+
+    fn request(&self, path: &str, authorization: Option<&str>) -> Builder {
+        let url = format!("{}/{path}", self.url.to_string().trim_end_matches('/'));
+        let request = Request::get(url).header(ACCEPT, "application/json");
+
+        match authorization {
+            Some(authorization) => request.header(AUTHORIZATION, authorization),
+            None => request,
+        }
     }
 }

@@ -71,6 +71,8 @@ pub struct Settings {
     pub(crate) proxy_reports_address: bool,
     pub(crate) is_read_only: bool,
     pub(crate) registry: Option<Arc<Registry>>,
+    /// The topic in which a registry keeps its schemas.
+    pub(crate) registry_topic: String,
     pub(crate) reading: Arc<ReadingBudget>,
     /// The network for the client of a registry that starts later.
     network: Arc<dyn Connect>,
@@ -139,6 +141,7 @@ impl Settings {
             proxy_reports_address,
             is_read_only,
             registry,
+            registry_topic: "_schemas".to_owned(),
             reading: Arc::default(),
             network,
             offload: environment.offload,
@@ -160,9 +163,12 @@ impl Settings {
     pub fn with_own_registry(
         mut self,
         url: &str,
+        topic: &str,
         tls: Option<ClientTls>,
         has_logins: bool,
     ) -> Self {
+        topic.clone_into(&mut self.registry_topic);
+
         if self.registry.is_some() {
             return self;
         }

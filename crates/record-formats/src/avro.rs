@@ -6,6 +6,7 @@
 mod decimal;
 mod encoder;
 mod presentation;
+mod sample;
 mod temporal;
 #[cfg(test)]
 mod tests;
@@ -13,4 +14,5 @@ mod values;
 
 pub(crate) use encoder::encode;
 pub(crate) use presentation::Schema;
+pub(crate) use sample::sample;
 pub(crate) use values::write;

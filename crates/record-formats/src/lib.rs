@@ -21,6 +21,7 @@ pub mod json;
 mod output;
 mod payload;
 mod protobuf;
+mod sample;
 mod schema;
 #[cfg(test)]
 mod tests;

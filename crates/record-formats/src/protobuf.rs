@@ -1,6 +1,7 @@
 //! Reads Protobuf messages, with a schema or without one, and writes them from their JSON.
 
 mod encoding;
+mod sample;
 mod shape;
 #[cfg(test)]
 mod tests;
@@ -10,5 +11,6 @@ pub(crate) mod wire;
 
 pub(crate) use dohle_schemas::protobuf::Schema;
 pub(crate) use encoding::{encode, with_indexes};
+pub(crate) use sample::sample;
 pub(crate) use values::{write, write_without_schema};
 pub(crate) use wire::is_likely_message;

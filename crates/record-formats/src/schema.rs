@@ -91,6 +91,19 @@ impl Schema {
         Ok([&[0][..], &id.to_be_bytes(), &body].concat())
     }
 
+    /// A value in the form that [`encode`](Self::encode) takes, for a person to edit. It may break a rule that is beyond
+    /// the types, such as a pattern. `None` if the schema is broken, or has no message.
+    #[must_use]
+    pub fn sample(&self) -> Option<String> {
+        let value = match &self.0 {
+            Parsed::Avro(schema) => avro::sample(schema),
+            Parsed::Protobuf(schema) => protobuf::sample(schema)?,
+            Parsed::Json(schema) => schema.as_ref().ok()?.sample(),
+        };
+
+        Some(json::pretty(&value.to_string()))
+    }
+
     pub(crate) fn label(&self) -> &'static str {
         match self.0 {
             Parsed::Avro(_) => "Avro",

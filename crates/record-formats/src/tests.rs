@@ -617,3 +617,57 @@ fn protobuf_has_the_defaults_that_its_serializers_leave_out() {
         r#"{"paid":false,"status":"NEW","detail":{"@type":"a/B","value":{"1":7}}}"#
     );
 }
+
+#[test]
+fn a_sample_has_each_field_and_fits_its_schema() {
+    let avro = r#"{"type":"record","name":"R","fields":[
+        {"name":"next","type":["null","R"]},{"name":"children","type":{"type":"array","items":"R"}},
+        {"name":"either","type":["null","int","string"]},{"name":"tags","type":{"type":"map","values":"double"}},
+        {"name":"day","type":{"type":"int","logicalType":"date"}},{"name":"hash","type":{"type":"fixed","name":"F","size":3}},
+        {"name":"price","type":{"type":"bytes","logicalType":"decimal","precision":4,"scale":2}},
+        {"name":"state","type":{"type":"enum","name":"E","symbols":["NEW"]}}]}"#;
+    let protobuf = r#"syntax = "proto3"; import "google/protobuf/timestamp.proto"; import "google/protobuf/wrappers.proto";
+        message R { R next = 1; repeated Line lines = 2; map<string, R> tags = 3; oneof o { bool a = 4; int64 b = 5; }
+            google.protobuf.Timestamp day = 6; google.protobuf.Int64Value count = 7; E state = 8; }
+        message Line { bytes hash = 1; repeated R orders = 2; } enum E { NEW = 0; }"#;
+    let json = r##"{"type":"object","required":["state"],"properties":{"next":{"oneOf":[{"type":"null"},{"$ref":"#"}]},
+        "state":{"enum":["NEW"]},"age":{"type":"integer","exclusiveMinimum":17},"name":{"type":"string","minLength":2},
+        "tags":{"type":"array","minItems":2,"items":{"type":["null","boolean"]}}}}"##;
+
+    for (schema_type, text) in [
+        (SchemaType::Avro, avro),
+        (SchemaType::Protobuf, protobuf),
+        (SchemaType::Json, json),
+    ] {
+        let schema = Schema::parse(schema_type, text, &[]).unwrap();
+        let sample = schema.sample().unwrap();
+        assert!(
+            sample.contains(r#""state": "NEW""#) && sample.contains(r#""tags": "#),
+            "{sample}"
+        );
+        schema
+            .encode(1, &sample, None)
+            .unwrap_or_else(|error| panic!("{error}: {sample}"));
+    }
+}
+
+#[test]
+fn the_sample_of_a_schema_with_billions_of_values_is_small() {
+    let doubled = |inner: String, level: usize| {
+        let fields = format!(
+            r#"[{{"name":"a","type":{inner}}},{{"name":"b","type":"R{}"}}]"#,
+            level - 1
+        );
+        format!(r#"{{"type":"record","name":"R{level}","fields":{fields}}}"#)
+    };
+    let text = (1..40).fold(
+        r#"{"type":"fixed","name":"R0","size":1}"#.to_owned(),
+        doubled,
+    );
+
+    let sample = Schema::parse(SchemaType::Avro, &text, &[])
+        .unwrap()
+        .sample()
+        .unwrap();
+    assert!(sample.len() < 2_000_000, "{}", sample.len());
+}

@@ -60,6 +60,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         trial_with_brokers("console::secured", || run("secured", secured)),
         trial_with_brokers("console::balance", || run("balance", two_brokers)),
         trial_with_brokers("console::dead_letters", || run("dead-letters", one_node)),
+        trial_with_brokers("console::schemas", || run("schemas", with_registry)),
         trial_with_brokers("console::outage", || run("outage", three_controllers)),
         trial_with_brokers("console::apache_kafka", || {
             match java::check_toolchain(NEEDED_BY) {
@@ -102,6 +103,14 @@ fn one_node() -> Result<Cluster> {
             .start()?,
         _jvm: None,
     })
+}
+
+fn with_registry() -> Result<Cluster> {
+    let nodes = describe(&dohle()?, &[(1, Roles::Combined)])?
+        .settings(OF_DOHLE)
+        .settings("registry.listener=127.0.0.1:0\nregistry.anonymous.access=write")
+        .start()?;
+    Ok(Cluster { nodes, _jvm: None })
 }
 
 fn three_controllers() -> Result<Cluster> {

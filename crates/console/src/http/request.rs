@@ -222,6 +222,11 @@ impl Request {
         self.context.settings.registry.as_ref()
     }
 
+    /// Whether a topic holds the schemas of a registry, or is the guard of that topic.
+    pub(crate) fn is_registry_topic(&self, topic: &str) -> bool {
+        topic.strip_suffix("-guard").unwrap_or(topic) == self.context.settings.registry_topic
+    }
+
     /// The runtime for searches, tails and decoding. Its thread starts with the first call, and has a low priority. It
     /// ends with the console, so a task must end itself when the receiver of its results is gone.
     ///

@@ -1,6 +1,9 @@
-//! The pages of a schema registry: its subjects, their versions, and what has changed between two. They only read.
+//! The pages of a schema registry: its subjects, their versions, and what has changed between two.
 
+mod deletion;
+mod level;
 mod list;
+mod registration;
 mod subject;
 mod version;
 
@@ -8,10 +11,11 @@ use dohle_record_formats::json;
 use hyper::StatusCode;
 use maud::{Markup, html};
 
+use super::changes;
 use crate::http::{PageError, PageFunction, PageResult, Request, Response, Route, Url};
 use crate::records::{Job, JobKind};
-use crate::registry::{LookupError, RegistryClient, SubjectVersion, Version};
-use crate::ui::{self, Page, Section, Tone};
+use crate::registry::{ChangeError, LookupError, RegistryClient, SubjectVersion, Version};
+use crate::ui::{self, Emphasis, Page, Section, Tone};
 
 pub(super) fn routes() -> Vec<Route> {
     let pages = [
@@ -25,7 +29,17 @@ pub(super) fn routes() -> Vec<Route> {
         .into_iter()
         .map(|route| route.shown_through(with_failure));
     pages
-        .chain([Route::get("/topics/{topic}/subjects", of_topic)])
+        .chain([
+            Route::get("/topics/{topic}/subjects", of_topic),
+            Route::get("/register-schema", registration::form),
+            Route::post("/register-schema", registration::send),
+        ])
+        .chain(changes::routes::<level::NewLevel>(
+            "/schemas/{subject}/compatibility",
+        ))
+        .chain(changes::routes::<deletion::SubjectDeletion>(
+            "/schemas/{subject}/delete",
+        ))
         .collect()
 }
 
@@ -68,13 +82,57 @@ where
     T: Send + 'static,
     F: Future<Output = Result<T, PageError>> + Send + 'static,
 {
-    let missing =
-        "This console has no schema registry. The setting console.schema.registry.url names one.";
-    let client = client(request).ok_or_else(|| PageError::not_found(missing))?;
+    let client = client(request).ok_or_else(no_registry)?;
     Job::admit(request, JobKind::Page)
         .await?
         .run(|_| work(client))
         .await
+}
+
+fn no_registry() -> PageError {
+    PageError::not_found(
+        "This console has no schema registry. The setting console.schema.registry.url names one.",
+    )
+}
+
+/// The viewer's client for changes.
+fn changing_client(request: &Request) -> Result<RegistryClient, PageError> {
+    let registry = request.registry().ok_or_else(no_registry)?;
+    registry.check_changeable(request.user().is_some())?;
+    Ok(registry.client_for(request.viewer()))
+}
+
+/// A button that leads to a change, if the console can make one.
+fn change_button(request: &Request, emphasis: Emphasis, label: &str, href: &Url) -> Markup {
+    html! { @if changing_client(request).is_ok() { (changes::button(request, emphasis, label, href)) } }
+}
+
+/// A page below that of the subject in the address.
+fn subject_page(request: &Request, title: impl Into<String>, body: Markup) -> Page {
+    Page::new(Section::Schemas, title, body)
+        .parent("Schemas", request.url(&["schemas"]))
+        .parent(request.name("subject"), subject_url(request))
+}
+
+fn subject_url(request: &Request) -> Url {
+    request.url(&["schemas", request.name("subject")])
+}
+
+impl From<ChangeError> for PageError {
+    fn from(error: ChangeError) -> Self {
+        let status = match &error {
+            ChangeError::OtherRegistry | ChangeError::NoLogins => StatusCode::FORBIDDEN,
+            ChangeError::EmptySubject => StatusCode::UNPROCESSABLE_ENTITY,
+            ChangeError::Refused { status, .. } if *status == StatusCode::UNAUTHORIZED => {
+                StatusCode::FORBIDDEN
+            }
+            ChangeError::Refused { status, .. } if status.is_client_error() => *status,
+            ChangeError::Refused { .. } | ChangeError::Unreachable(_) => StatusCode::BAD_GATEWAY,
+        };
+
+        let sentence = ui::capitalized(error);
+        Self::new(status, format!("{}.", sentence.trim_end_matches('.')))
+    }
 }
 
 impl From<LookupError> for PageError {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use dohle_http::HttpError;
 use dohle_record_formats::{Schema, SchemaId, SchemaType};
 use percent_encoding::utf8_percent_encode;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::{
     ESCAPED, LIMITS, LookupError, REFERENCES_MAX, RegistryClient, SCHEMA_BYTES_MAX, SubjectVersion,
@@ -32,7 +32,7 @@ pub(super) struct RegisteredSchema {
 }
 
 /// A version of a subject that a schema uses.
-#[derive(Clone, Debug, Deserialize, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq, Hash)]
 pub(crate) struct Reference {
     /// What the schema calls the reference.
     #[serde(default)]

@@ -57,6 +57,11 @@ impl SubjectVersion {
         &self.registered.schema
     }
 
+    /// The value of `schemaType`.
+    pub(crate) fn type_name(&self) -> &str {
+        self.registered.type_name()
+    }
+
     /// The name of the schema's language.
     pub(crate) fn format(&self) -> &str {
         match self.registered.type_name() {

@@ -18,7 +18,7 @@ pub(crate) struct Asset {
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// All files that pages refer to.
-pub(crate) const ASSETS: [Asset; 4] = [
+pub(crate) const ASSETS: [Asset; 5] = [
     Asset {
         name: "console.css",
         content_type: "text/css; charset=utf-8",
@@ -33,6 +33,11 @@ pub(crate) const ASSETS: [Asset; 4] = [
         name: "records.js",
         content_type: SCRIPT,
         text: include_str!("../../assets/records.js"),
+    },
+    Asset {
+        name: "times.js",
+        content_type: SCRIPT,
+        text: include_str!("../../assets/times.js"),
     },
     Asset {
         name: "icon.svg",
@@ -261,6 +266,7 @@ fn head(frame: &Frame<'_>, title: &str) -> Markup {
         link rel="icon" type="image/svg+xml" href={ (prefix) "/assets/icon.svg" };
         link rel="stylesheet" href={ (prefix) "/assets/console.css" };
         script type="module" src={ (prefix) "/assets/console.js" } {}
+        script type="module" src={ (prefix) "/assets/times.js" } {}
     }
 }
 
@@ -298,7 +304,8 @@ fn masthead(frame: &Frame<'_>, current: Option<Section>) -> Markup {
                 }
                 div.viewer {
                     span #staleness role="status" {}
-                    span #as-of { "As of " (time_text(frame.now_ms, "%H:%M:%S")) " UTC" }
+                    span #as-of data-ms=(frame.now_ms) { "As of " (time_text(frame.now_ms, "%H:%M:%S")) " UTC" }
+                    button #local-time.small type="button" aria-pressed="false" hidden { "Local time" }
                     @if frame.is_read_only { (badge(Tone::Neutral, "Read-only")) }
                     span.cluster title=(frame.cluster) { (frame.cluster) }
                     @if let Some(user) = frame.user {

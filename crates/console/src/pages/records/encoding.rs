@@ -5,7 +5,8 @@ use maud::{Markup, html};
 use crate::http::{PageError, Request};
 use crate::pages::schemas::{existing, parse_version, with_registry};
 use crate::records::{Draft, Notation, TypedBytes};
-use crate::ui::{self, Field};
+use crate::registry::Version;
+use crate::ui::{self, Field, Tone};
 
 /// The fields that choose another schema than the latest one of the topic's subject.
 const CHOICES: [&str; 3] = ["subject", "version", "message"];
@@ -38,6 +39,61 @@ pub(super) fn fields(request: &Request) -> Markup {
 
 fn topic_subject(request: &Request, part: &str) -> String {
     format!("{}-{part}", request.name("topic"))
+}
+
+/// The first content of the form, and the notices about it. A part whose subject exists has a sample of its schema.
+pub(super) async fn proposal(request: &Request) -> (Draft, Markup) {
+    let mut draft = Draft::default();
+    let mut notices = Vec::new();
+
+    if request.registry().is_none() {
+        return (draft, html! {});
+    }
+
+    for (part, typed) in [("key", &mut draft.key), ("value", &mut draft.value)] {
+        let subject = topic_subject(request, part);
+        match sample(request, subject.clone()).await {
+            Ok(None) => {}
+            Ok(Some((number, text))) => {
+                *typed = TypedBytes {
+                    notation: Notation::Schema,
+                    text,
+                };
+
+                let headline = html! { "The " (part) " is a sample of version " (number) " of " (ui::name(&subject)) };
+                notices.push(ui::notice(
+                    Tone::Info,
+                    headline,
+                    "Consumers that expect this schema fail on any other format.",
+                ));
+            }
+            Err(error) => {
+                notices.push(ui::notice(
+                    Tone::Warning,
+                    "It is unknown whether this topic has a schema",
+                    error.message,
+                ));
+                break;
+            }
+        }
+    }
+
+    (draft, html! { @for notice in &notices { (notice) } })
+}
+
+/// The number of a subject's latest version, and a value of it. The value is empty if the schema cannot be used.
+async fn sample(request: &Request, subject: String) -> Result<Option<(i32, String)>, PageError> {
+    let sampling = with_registry(request, |client| async move {
+        let Some(version) = client.version(&subject, Version::Latest).await? else {
+            return Ok(None);
+        };
+
+        let fetched = client.fetch_version(&subject, &version).await;
+        let text = fetched.ok().and_then(|it| it.schema.sample());
+        Ok(Some((version.number, text.unwrap_or_default())))
+    });
+
+    sampling.await
 }
 
 /// Replaces JSON with a schema by its bytes. Also returns a sentence about each schema, with a space before it.

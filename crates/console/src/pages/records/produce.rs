@@ -8,7 +8,7 @@ use dohle_client::{
 use dohle_protocol::ErrorCode;
 use dohle_record_formats::{Format, Part};
 use hyper::StatusCode;
-use maud::html;
+use maud::{Markup, html};
 
 use super::encoding;
 use super::record::Place;
@@ -62,7 +62,9 @@ pub(super) async fn form(request: Request) -> PageResult {
         (Some(partition), Some(offset @ 0..)) => Place { partition, offset },
         (None, None) => {
             TopicReader::open(request.admin().cluster(), topic, PATIENCE).await?;
-            return Ok(page(&request, &Draft::default(), "", None).into());
+
+            let (draft, notices) = encoding::proposal(&request).await;
+            return Ok(page(&request, &draft, "", notices, None).into());
         }
         _ => {
             return Err(PageError::invalid(
@@ -118,12 +120,31 @@ pub(super) async fn form(request: Request) -> PageResult {
     });
 
     let draft = copying.await?;
+    let notice = ui::notice(
+        Tone::Info,
+        "This is a copy of a stored record",
+        "It gets a new offset and the current time.",
+    );
+
     // The original partition keeps the copy in order with the other records of its key, whichever partitioner has
     // chosen it.
-    Ok(page(&request, &draft, &original.partition.to_string(), None).into())
+    Ok(page(
+        &request,
+        &draft,
+        &original.partition.to_string(),
+        notice,
+        None,
+    )
+    .into())
 }
 
-fn page(request: &Request, draft: &Draft, partition: &str, error: Option<&str>) -> Page {
+fn page(
+    request: &Request,
+    draft: &Draft,
+    partition: &str,
+    notices: Markup,
+    error: Option<&str>,
+) -> Page {
     let topic = request.name("topic");
     let records = request.url(&["topics", topic, "records"]);
 
@@ -145,9 +166,7 @@ fn page(request: &Request, draft: &Draft, partition: &str, error: Option<&str>) 
     };
 
     let fields = html! {
-        @if request.query().has("offset") {
-            (ui::notice(Tone::Info, "This is a copy of a stored record", "It gets a new offset and the current time."))
-        }
+        (notices)
         (Field::lines("key", "Key", 1).value(&draft.key.text))
         (Field::lines("value", "Value", 10).value(&draft.value.text))
         (ui::field_row(html! {
@@ -206,7 +225,7 @@ pub(super) async fn send(request: Request) -> PageResult {
             let partition = request.form().get("partition").unwrap_or_default();
             Ok(Response::Rejected(
                 error.status,
-                page(&request, &draft, partition, Some(&error.message)),
+                page(&request, &draft, partition, html! {}, Some(&error.message)),
             ))
         }
     }

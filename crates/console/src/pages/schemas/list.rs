@@ -2,9 +2,9 @@
 
 use maud::html;
 
-use super::with_registry;
+use super::{change_button, with_registry};
 use crate::http::{PageResult, Request};
-use crate::ui::{self, Column, Listing, Page, Section, Table};
+use crate::ui::{self, Column, Emphasis, Listing, Page, Section, Table};
 
 pub(super) async fn show(request: Request) -> PageResult {
     let listing = Listing::new(&request.current_url(), "name");
@@ -35,5 +35,13 @@ pub(super) async fn show(request: Request) -> PageResult {
             "A subject appears here once a producer has registered a schema, if you may see it.",
         );
 
-    Ok(Page::new(Section::Schemas, "Schemas", html! { (table) }).into())
+    let register = change_button(
+        &request,
+        Emphasis::Primary,
+        "Register a schema",
+        &request.url(&["register-schema"]),
+    );
+    Ok(Page::new(Section::Schemas, "Schemas", html! { (table) })
+        .action(register)
+        .into())
 }

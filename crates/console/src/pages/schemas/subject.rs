@@ -4,7 +4,9 @@ use futures_util::future::join3;
 use maud::{Markup, html};
 
 use super::version::{comparison_form, references};
-use super::{difference_url, existing, no_such_subject, source, version_url, with_registry};
+use super::{
+    change_button, difference_url, existing, no_such_subject, source, version_url, with_registry,
+};
 use crate::http::{PageError, PageResult, Request};
 use crate::registry::{LookupError, Version};
 use crate::ui::{self, Column, Emphasis, Listing, Page, Section, Table};
@@ -49,7 +51,29 @@ pub(super) async fn show(request: Request) -> PageResult {
         (ui::panel("Latest schema", text))
     };
 
+    let register = request.url(&["register-schema"]).with("subject", subject);
+    let level = request.url(&["schemas", subject, "compatibility"]);
+    let delete = request.url(&["schemas", subject, "delete"]);
+
     Ok(Page::new(Section::Schemas, subject, body)
+        .action(change_button(
+            &request,
+            Emphasis::Primary,
+            "Register a version",
+            &register,
+        ))
+        .action(change_button(
+            &request,
+            Emphasis::Plain,
+            "Change compatibility",
+            &level,
+        ))
+        .action(change_button(
+            &request,
+            Emphasis::Plain,
+            "Delete subject",
+            &delete,
+        ))
         .parent("Schemas", request.url(&["schemas"]))
         .into())
 }

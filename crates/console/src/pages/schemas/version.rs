@@ -2,10 +2,10 @@
 
 use maud::{Markup, html};
 
-use super::{existing, formatted, parse_version, source, version_url, with_registry};
+use super::{existing, formatted, parse_version, source, subject_page, version_url, with_registry};
 use crate::http::{PageResult, Request};
 use crate::registry::{Reference, SubjectVersion};
-use crate::ui::{self, Column, Emphasis, Field, Form, Page, Section, Table};
+use crate::ui::{self, Column, Emphasis, Field, Form, Table};
 
 pub(super) async fn show(request: Request) -> PageResult {
     let wanted = parse_version(request.name("version"))?;
@@ -26,7 +26,7 @@ pub(super) async fn show(request: Request) -> PageResult {
         (references(&request, &version))
         (ui::panel("Schema", text))
     };
-    Ok(page(&request, format!("Version {}", version.number), body).into())
+    Ok(subject_page(&request, format!("Version {}", version.number), body).into())
 }
 
 pub(super) async fn difference(request: Request) -> PageResult {
@@ -65,19 +65,12 @@ pub(super) async fn difference(request: Request) -> PageResult {
         (comparison_form(&request, old.number, new.number))
     };
 
-    Ok(page(
+    Ok(subject_page(
         &request,
         format!("From version {} to {}", old.number, new.number),
         body,
     )
     .into())
-}
-
-fn page(request: &Request, title: String, body: Markup) -> Page {
-    let subject = request.name("subject");
-    let page =
-        Page::new(Section::Schemas, title, body).parent("Schemas", request.url(&["schemas"]));
-    page.parent(subject, request.url(&["schemas", subject]))
 }
 
 /// Leads to the difference between any two versions of the subject in the address.

@@ -1,14 +1,16 @@
 //! The list of topics.
 
 use std::cmp::Ordering;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use dohle_client::ClientError;
 use dohle_client::admin::{
-    PartitionSizes, Rates, TieredAmounts, TieredLog, TopicDescription, TopicRates,
+    OffsetSpec, PartitionSizes, Rates, TieredAmounts, TieredLog, TopicDescription, TopicRates,
 };
-use futures_util::future::{join, join3};
+use dohle_client::{Admin, ClientError};
+use futures_util::future::join3;
 use maud::{Markup, html};
+use tokio::time::timeout;
 
 use super::{Health, ReplicationFactor, gap, gaps, is_covered};
 use crate::http::{PageError, PageResult, Request, Url};
@@ -19,6 +21,8 @@ use crate::ui::{self, Column, Emphasis, Listing, Page, Section, Table};
 const DETAILS: &str = "details";
 /// In a cluster with more partitions, sizes and rates follow the page.
 const PARTITIONS_AT_ONCE_MAX: usize = 5_000;
+/// A silent leader must not hold up the list for the sake of its numbers of records.
+const COUNTING_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Which topics are listed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,8 +42,8 @@ impl View {
 
     fn includes(self, topic: &Topic) -> bool {
         match self {
-            Self::Ordinary => !topic.description.is_internal,
-            Self::Internal => topic.description.is_internal,
+            Self::Ordinary => !topic.is_internal,
+            Self::Internal => topic.is_internal,
             Self::Unhealthy => {
                 !topic.health.is_good()
                     || topic.has_mirror_trouble
@@ -52,6 +56,8 @@ impl View {
 struct Topic {
     name: String,
     description: TopicDescription,
+    /// Whether the topic belongs to a coordinator or to the schema registry.
+    is_internal: bool,
     health: Health,
     tiered: Option<TieredLog>,
     mirror_badges: Markup,
@@ -73,23 +79,16 @@ struct Details {
     sizes: Result<PartitionSizes, ClientError>,
     /// The rates of the topics. `None` for Apache Kafka.
     rates: Option<Result<TopicRates, ClientError>>,
+    /// The number of offsets of each visible partition that has answered.
+    record_counts: BTreeMap<(String, i32), i64>,
 }
 
 impl Details {
     /// Asks about the visible topics, or about all if the order depends on the answer.
     async fn load(request: &Request, listing: &Listing, visible: &[&Topic]) -> Self {
-        let is_sorted_by_details = matches!(listing.sort_key(), "size" | "in" | "out" | "records");
+        let is_sorted_by_details = is_sorted_by_details(listing);
         let names: Vec<String> = visible.iter().map(|topic| topic.name.clone()).collect();
-
-        let partitions = visible.iter().flat_map(|topic| {
-            topic
-                .description
-                .partitions
-                .iter()
-                .map(|it| (topic.name.clone(), it.index))
-        });
-
-        let partitions: BTreeSet<_> = partitions.collect();
+        let partitions = partitions_of(visible);
         let sizes = request
             .admin()
             .describe_partition_sizes((!is_sorted_by_details).then_some(&partitions));
@@ -106,8 +105,27 @@ impl Details {
             }
         };
 
-        let (sizes, rates) = join(sizes, rates).await;
-        Self { sizes, rates }
+        // Otherwise, the order decides which partitions are visible.
+        let counts = async {
+            match is_sorted_by_details {
+                true => BTreeMap::new(),
+                false => record_counts(request.admin(), &partitions).await,
+            }
+        };
+
+        let (sizes, rates, record_counts) = join3(sizes, rates, counts).await;
+        Self {
+            sizes,
+            rates,
+            record_counts,
+        }
+    }
+
+    fn record_count(&self, topic: &Topic) -> Option<i64> {
+        let partitions = topic.description.partitions.iter();
+        partitions
+            .map(|it| self.record_counts.get(&(topic.name.clone(), it.index)))
+            .sum()
     }
 
     fn size(&self, topic: &Topic) -> Option<i64> {
@@ -148,6 +166,50 @@ impl Details {
     }
 }
 
+fn is_sorted_by_details(listing: &Listing) -> bool {
+    matches!(listing.sort_key(), "size" | "in" | "out" | "records")
+}
+
+fn partitions_of(topics: &[&Topic]) -> BTreeSet<(String, i32)> {
+    let mut partitions = BTreeSet::new();
+    for topic in topics {
+        let indexes = topic.description.partitions.iter().map(|it| it.index);
+        partitions.extend(indexes.map(|index| (topic.name.clone(), index)));
+    }
+
+    partitions
+}
+
+/// The distance between the first and the last offset of each partition that answers in time.
+async fn record_counts(
+    admin: &Admin,
+    partitions: &BTreeSet<(String, i32)>,
+) -> BTreeMap<(String, i32), i64> {
+    let counting = async {
+        // The ends are read last, so that no partition ends before it starts.
+        let starts = admin
+            .list_offsets(partitions, OffsetSpec::Earliest)
+            .await
+            .ok()?;
+        let ends = admin
+            .list_offsets(partitions, OffsetSpec::Latest)
+            .await
+            .ok()?;
+
+        let counts = ends.into_iter().filter_map(|(partition, end)| {
+            let start = *starts.get(&partition)?.as_ref().ok()?;
+            Some((partition, (end.ok()? - start).max(0)))
+        });
+        Some(counts.collect())
+    };
+
+    timeout(COUNTING_TIME_MAX, counting)
+        .await
+        .ok()
+        .flatten()
+        .unwrap_or_default()
+}
+
 pub(super) async fn show(request: Request) -> PageResult {
     let Some((view, ..)) = View::ALL
         .into_iter()
@@ -179,6 +241,7 @@ pub(super) async fn show(request: Request) -> PageResult {
             has_mirror_trouble: mirrored
                 .as_ref()
                 .is_ok_and(|it| mirrors::topic::needs_attention(it, &name)),
+            is_internal: description.is_internal || request.is_registry_topic(&name),
             name,
             health: Health::of(&description.partitions, |isr| request.confirms(isr)),
             description,
@@ -219,9 +282,14 @@ pub(super) async fn show(request: Request) -> PageResult {
     let mut details = None;
 
     if is_small || wants_details {
-        details
-            .insert(Details::load(&request, &listing, listing.visible(&topics)).await)
-            .sort(&listing, &mut topics);
+        let loaded =
+            details.insert(Details::load(&request, &listing, listing.visible(&topics)).await);
+        loaded.sort(&listing, &mut topics);
+
+        if is_sorted_by_details(&listing) {
+            let partitions = partitions_of(listing.visible(&topics));
+            loaded.record_counts = record_counts(request.admin(), &partitions).await;
+        }
     }
 
     let has_rates = request.is_dohle().await;
@@ -302,12 +370,13 @@ fn table<'a>(
     topics: &[&Topic],
     details: Option<&Details>,
     has_rates: bool,
-) -> Table<'a, 9> {
+) -> Table<'a, 10> {
     let has_tiered = topics.iter().any(|topic| topic.tiered.is_some());
     let columns = [
         Column::text("Topic").sortable("name"),
         Column::number("Partitions").sortable("partitions").minor(),
         Column::number("Replicas").sortable("replicas").minor(),
+        Column::number("Records"),
         Column::number(if has_tiered { "Local size" } else { "Size" })
             .sortable("size")
             .shown_if(details.is_none_or(|it| it.sizes.is_ok())),
@@ -342,6 +411,7 @@ fn table<'a>(
             },
             ui::number(topic.description.partitions.len()),
             html! { (ReplicationFactor::of(&topic.description)) },
+            details.map_or_else(ui::loading, |details| ui::or_unknown(details.record_count(topic).map(ui::number))),
             details.map_or_else(ui::loading, |details| ui::or_unknown(details.size(topic).map(ui::bytes))),
             ui::or_absent(topic.tiered_amounts().map(|it| tiering::size(it.remote_bytes))),
             ui::or_absent(topic.tiered_amounts().map(tiering::lag)),
