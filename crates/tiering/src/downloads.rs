@@ -196,8 +196,10 @@ impl TieredReplica {
             &result,
         );
 
+        let epoch = self.partition.upgrade().and_then(|it| it.leader_epoch());
         self.download_failure
             .lock()
+            .in_epoch(epoch)
             .note(end, result, Instant::now());
 
         if let Err(error) = result {
@@ -238,10 +240,6 @@ impl TieredReplica {
 
     /// Gives the readers a manifest that this broker has just read or written.
     pub(crate) fn publish(&self, manifest: Manifest, version: Version) -> Arc<CachedManifest> {
-        self.download_failure
-            .lock()
-            .forget_unlisted(&manifest.segments);
-
         let size_bytes = ENTRY_BYTES + manifest.memory_bytes() as u64;
         let cached = Arc::new(CachedManifest {
             manifest,

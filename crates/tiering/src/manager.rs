@@ -428,6 +428,7 @@ impl TieredReplica {
         let failed_download = self
             .download_failure
             .lock()
+            .in_epoch(epoch)
             .lasting(Instant::now())
             .filter(|(end, _)| is_readable(*end))
             .map(|(_, error)| error);
