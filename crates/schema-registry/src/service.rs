@@ -128,7 +128,7 @@ impl Service {
             .await?;
 
         let (body, _share) = self.bodies.read(body).await?;
-        let request = ApiRequest::new(head.method, &head.uri, body)?;
+        let request = ApiRequest::new(head.method, &head.uri, body)?.sent_with(&head.headers);
         let mut answer = self
             .carry_out(peer, head.uri.path(), &request, &caller)
             .await?;

@@ -588,6 +588,12 @@ impl State {
         self.end_offset
     }
 
+    /// Whether a version is from the time in which another registry has written the topic.
+    pub(crate) fn is_inherited(&self, version: &Version) -> bool {
+        self.last_foreign_offset
+            .is_some_and(|last| version.offset <= last)
+    }
+
     pub(crate) fn skipped_records(&self) -> u64 {
         self.skipped_records
     }

@@ -145,12 +145,7 @@ impl Topic {
 
         self.reach(end?, IsolationLevel::ReadCommitted).await?;
 
-        // Both topics may have been deleted, of which the follower has seen only the first.
-        let has_forgotten_ids = self.state().has_forgotten_ids();
-        if has_forgotten_ids && !self.has_visible_guard().await? {
-            self.contents.borrow_mut().state.set_guard(false);
-        }
-
+        self.forget_deleted_guard().await?;
         Ok(())
     }
 

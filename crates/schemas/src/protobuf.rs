@@ -83,13 +83,13 @@ impl Schema {
         printer::print(self, OWN_FILE, Style::Normalized)
     }
 
-    /// The text that Java's serializer expects a registry to store if it asks for normalization: it then counts no entry
-    /// of a map. `None` if that is the normalized text, and for a descriptor, whose senders always count the entries.
+    /// The normalized text with a `map<>` for each map, for a producer that does not count the entries which it has
+    /// sent. `None` if no index depends on that.
     #[must_use]
     pub fn folded_text(&self) -> Option<String> {
         let mut own = self.messages.iter().filter(|it| it.file == OWN_FILE);
         let is_changed = own.any(|it| it.shifts_indexes && !it.is_implicit);
-        (is_changed && !self.is_descriptor()).then(|| printer::print(self, OWN_FILE, Style::Folded))
+        is_changed.then(|| printer::print(self, OWN_FILE, Style::Folded))
     }
 
     /// Whether the schema came as a descriptor, and not as text.

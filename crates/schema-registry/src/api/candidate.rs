@@ -62,6 +62,8 @@ pub(super) struct Candidate {
     is_normalized: bool,
     /// Whether the schema came as a Protobuf descriptor.
     pub(super) is_descriptor: bool,
+    /// The reduced lookup text of a descriptor as it was sent, if its entries of maps were removed.
+    unfolded: Option<String>,
 }
 
 impl Candidate {
@@ -128,16 +130,19 @@ impl Candidate {
         let mut schema =
             dependencies.parse(&content.type_name, &content.text, Strictness::Stored)?;
 
+        let is_descriptor = matches!(&schema, Schema::Protobuf(model) if model.is_descriptor());
         let mut original_text = content.text.clone();
+        let mut unfolded = None;
+
         if let Schema::Protobuf(model) = &schema
-            && request.flag("normalize")?
+            && !counts_entries(request, is_descriptor)?
             && let Some(folded) = model.folded_text()
         {
+            unfolded = is_descriptor.then(|| model.reduced_lookup_text());
             schema = dependencies.parse(&content.type_name, &folded, Strictness::Stored)?;
             original_text = folded;
         }
 
-        let is_descriptor = matches!(&schema, Schema::Protobuf(model) if model.is_descriptor());
         let text = if is_normalized {
             schema.normalized_text()
         } else {
@@ -162,6 +167,7 @@ impl Candidate {
             version: positive(body.version),
             is_normalized,
             is_descriptor,
+            unfolded,
         })
     }
 
@@ -217,30 +223,23 @@ impl Candidate {
             LookupForm::Whole
         };
         let with_text = |text: String| self.find_by_text(state, subject, filter, form, &text);
-        let of_descriptor = || self.reduced_text().filter(|_| self.is_descriptor);
 
         self.related(state, subject, filter)
             .find(has_same_text)
             .or_else(|| with_text(self.schema.lookup_text()))
             .or_else(|| with_text(self.sorted(state, subject)?.lookup_text()))
-            .or_else(|| with_text(of_descriptor()?))
     }
 
-    /// The version that Confluent's registry would find because it keeps less of a descriptor than this one. Only a
-    /// lookup may settle for that: a registration that changes an option makes a new version.
-    pub(super) fn find_reduced<'a>(
+    /// The version that only Confluent's registry would take for this schema, because it stores descriptors differently.
+    pub(super) fn find_as_confluent<'a>(
         &self,
         state: &'a State,
         subject: &Subject,
         filter: Filter,
     ) -> Option<Entry<'a>> {
-        self.find_by_text(
-            state,
-            subject,
-            filter,
-            LookupForm::Reduced,
-            &self.reduced_text()?,
-        )
+        let with_text =
+            |text: &str| self.find_by_text(state, subject, filter, LookupForm::Reduced, text);
+        with_text(&self.reduced_text()?).or_else(|| with_text(self.unfolded.as_ref()?))
     }
 
     fn find_by_text<'a>(
@@ -298,6 +297,16 @@ impl Candidate {
             && (own.references.is_empty()
                 || named_targets(subject, own) == named_targets(subject, stored))
     }
+}
+
+/// Whether the sender of a Protobuf schema counts the entries of maps that it declares among its messages.
+fn counts_entries(request: &ApiRequest, is_descriptor: bool) -> Result<bool, ApiError> {
+    Ok(if is_descriptor {
+        !request.is_from_javascript
+    } else {
+        // Only Java declares them in a text.
+        !request.flag("normalize")?
+    })
 }
 
 /// The digest of a version's lookup text. `None` if the version does not parse.

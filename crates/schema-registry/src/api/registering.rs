@@ -23,7 +23,7 @@ pub(super) fn look_up(state: &State, request: &ApiRequest, subject: &Subject) ->
         let candidate = Candidate::of(state, request, subject)?;
         candidate
             .find(state, subject, filter)
-            .or_else(|| candidate.find_reduced(state, subject, filter))
+            .or_else(|| candidate.find_as_confluent(state, subject, filter))
             .ok_or_else(no_schema)
     })?;
 
@@ -40,7 +40,16 @@ pub(super) fn register(state: &State, request: &ApiRequest, subject: &Subject) -
     let candidate = Candidate::of(state, request, subject)?;
     let mode = modes::effective(state, subject);
 
-    if let Some(known) = candidate.find(state, subject, Filter::Live) {
+    // The producers of a former registry keep their ids. Elsewhere, a new option must not be dropped in silence.
+    let inherited = || {
+        let found = candidate.find_as_confluent(state, subject, Filter::Live)?;
+        (candidate.is_descriptor && state.is_inherited(found.version)).then_some(found)
+    };
+    let known = candidate
+        .find(state, subject, Filter::Live)
+        .or_else(inherited);
+
+    if let Some(known) = known {
         let has_other_id = candidate.id.is_some_and(|id| id != known.version.id);
         let has_other_number = candidate
             .version

@@ -1,7 +1,7 @@
 //! The path, the parameters and the body of a request.
 
 use bytes::Bytes;
-use hyper::{Method, Uri};
+use hyper::{HeaderMap, Method, Uri};
 use percent_encoding::percent_decode_str;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -25,6 +25,8 @@ pub(crate) struct ApiRequest {
     pub(crate) method: Method,
     /// The context of subjects that name none. A path may begin with `/contexts/NAME`.
     pub(super) context: String,
+    /// Whether the caller is Confluent's client for JavaScript.
+    pub(super) is_from_javascript: bool,
     segments: Vec<String>,
     parameters: Vec<(String, String)>,
     body: Bytes,
@@ -63,10 +65,25 @@ impl ApiRequest {
         Ok(Self {
             method,
             context,
+            is_from_javascript: false,
             segments,
             parameters,
             body,
         })
+    }
+
+    /// Notes which client has sent the request. Early versions of that for JavaScript only name their HTTP library.
+    pub(crate) fn sent_with(self, headers: &HeaderMap) -> Self {
+        let begins = |name: &str, start: &str| {
+            let value = headers.get(name);
+            value.is_some_and(|it| it.as_bytes().starts_with(start.as_bytes()))
+        };
+
+        Self {
+            is_from_javascript: begins("confluent-client-version", "javascript/")
+                || begins("user-agent", "axios/"),
+            ..self
+        }
     }
 
     pub(crate) fn segments(&self) -> Vec<&str> {

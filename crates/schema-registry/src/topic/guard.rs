@@ -47,6 +47,18 @@ impl Topic {
         }
     }
 
+    /// Looks for the guard topic again if the state says that ids are lost, because both topics may have been deleted.
+    /// Returns whether that was the reason.
+    pub(super) async fn forget_deleted_guard(&self) -> Result<bool, ClientError> {
+        let has_forgotten_ids = self.state().has_forgotten_ids();
+        if !has_forgotten_ids || self.has_visible_guard().await? {
+            return Ok(false);
+        }
+
+        self.contents.borrow_mut().state.set_guard(false);
+        Ok(!self.state().has_forgotten_ids())
+    }
+
     pub(super) async fn create_guard(&self) -> Result<(), ClientError> {
         let name = guard_name(&self.name);
 

@@ -109,6 +109,11 @@ impl<'a> Transaction<'a> {
 
         // The follower may have looked before another instance created it.
         topic.contents.borrow_mut().state.set_guard(true);
+
+        if topic.forget_deleted_guard().await? {
+            return Err(overtaken());
+        }
+
         Ok(transaction)
     }
 

@@ -134,7 +134,7 @@ fn a_declared_entry_keeps_its_place_before_a_message() {
         model(&declared).folded_text(),
         Some(implicit.normalized_text())
     );
-    assert_eq!(model(&descriptor).folded_text(), None);
+    assert_eq!(model(&implicit).folded_text(), None);
 }
 
 #[test]

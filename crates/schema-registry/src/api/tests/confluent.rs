@@ -1,9 +1,11 @@
 //! What the clients and scripts of Confluent's registry rely on.
 
 use dohle_schemas::{Schema, SchemaType, Strictness};
+use hyper::{HeaderMap, Method};
 use serde_json::{Value, json};
 
 use super::{Registry, record};
+use crate::api::{Answer, ApiRequest, decide};
 
 const WITH_MAP: &str = "syntax = 'proto3'; message M { map<bool, bool> a = 1; message Paid {} }";
 const WITH_ENTRY: &str = "syntax = 'proto3'; message M { repeated AEntry a = 1;
@@ -35,7 +37,7 @@ fn a_consumer_counts_messages_as_their_producer_does() {
         Err(40403)
     );
 
-    // Java's serializer counts no entries if it asks for normalization. The senders of descriptors always do.
+    // Java's serializer counts no entries if it asks for normalization. Python's always does.
     for (query, body, index) in [
         ("", protobuf(WITH_ENTRY), 1),
         ("", descriptor(WITH_MAP), 1),
@@ -61,6 +63,39 @@ fn a_consumer_counts_messages_as_their_producer_does() {
 }
 
 #[test]
+fn javascript_sends_the_entries_of_maps_and_does_not_count_them() {
+    let mut registry = Registry::default();
+    registry
+        .send("POST /subjects/a/versions", &descriptor(WITH_MAP))
+        .unwrap();
+
+    for (name, value) in [
+        ("confluent-client-version", "javascript/1.10.1"),
+        ("user-agent", "axios/1.7.3"),
+    ] {
+        let headers = HeaderMap::from_iter([(name.parse().unwrap(), value.parse().unwrap())]);
+        let answer = |path: &str| {
+            let body = descriptor(WITH_MAP).to_string().into();
+            let request = ApiRequest::new(Method::POST, &path.parse().unwrap(), body).unwrap();
+            match decide(&registry.state, None, &request.sent_with(&headers))
+                .unwrap()
+                .answer
+            {
+                Answer::Json(answer) => answer,
+                Answer::Text(text) => panic!("{text}"),
+            }
+        };
+
+        let registered = answer("/subjects/a/versions");
+        let stored = model(registered["schema"].as_str().unwrap());
+        assert_eq!(stored.indexes_of("M.Paid"), Some(vec![0, 0]));
+
+        // Confluent's registry has stored the entries for this client, too.
+        assert_eq!(answer("/subjects/a")["version"], 1);
+    }
+}
+
+#[test]
 fn custom_options_do_not_hide_a_schema() {
     let file = |options: &str| {
         format!(
@@ -71,14 +106,19 @@ fn custom_options_do_not_hide_a_schema() {
     let [plain, marked] = ["", "[(personal) = true]"].map(file);
 
     let mut registry = Registry::default();
+    let key = json!({"keytype": "SCHEMA", "subject": "a", "version": 1, "magic": 1});
+    let value =
+        json!({"subject": "a", "version": 1, "id": 1, "schemaType": "PROTOBUF", "schema": plain});
+    registry.append_foreign(&key.to_string(), Some(value));
+    registry.call("POST /dohle/take-over").unwrap();
+
     for (line, body, version) in [
-        ("POST /subjects/a/versions", protobuf(&plain), 1),
         ("POST /subjects/a/versions", descriptor(&marked), 1),
         ("POST /subjects/a/versions", protobuf(&marked), 2),
         ("POST /subjects/a", descriptor(&marked), 2),
         ("POST /subjects/b/versions", descriptor(&marked), 1),
         ("POST /subjects/b", protobuf(&plain), 1),
-        ("POST /subjects/b/versions", protobuf(&plain), 2),
+        ("POST /subjects/b/versions", descriptor(&plain), 2),
     ] {
         assert_eq!(
             registry.send(line, &body).unwrap()["version"],
