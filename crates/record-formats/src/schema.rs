@@ -91,8 +91,8 @@ impl Schema {
         Ok([&[0][..], &id.to_be_bytes(), &body].concat())
     }
 
-    /// A value in the form that [`encode`](Self::encode) takes, for a person to edit. It may break a rule that is beyond
-    /// the types, such as a pattern. `None` if the schema is broken, or has no message.
+    /// A value in the form that [`encode`](Self::encode) takes, for a person to edit. It may break a rule
+    /// beyond the types, such as a pattern. `None` if the schema is broken, or has no message.
     #[must_use]
     pub fn sample(&self) -> Option<String> {
         let value = match &self.0 {

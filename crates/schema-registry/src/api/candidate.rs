@@ -230,7 +230,7 @@ impl Candidate {
             .or_else(|| with_text(self.sorted(state, subject)?.lookup_text()))
     }
 
-    /// The version that only Confluent's registry would take for this schema, because it stores descriptors differently.
+    /// The version that only Confluent's registry would take for this schema, because it changes descriptors.
     pub(super) fn find_as_confluent<'a>(
         &self,
         state: &'a State,

@@ -1,7 +1,7 @@
 //! The form that registers a version.
 //!
-//! A schema is too long for an address, so the review is the form itself, below the verdict. The form is registered only
-//! if it comes back as it was reviewed.
+//! A schema is too long for an address, so the review is the form itself, below the verdict. The schema is registered
+//! only if it comes back as it was reviewed.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
