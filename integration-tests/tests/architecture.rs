@@ -193,6 +193,8 @@ const ALLOWED: [(&str, &[&str]); 46] = [
             "tiering",
         ],
     ),
+    // It knows brokers only by their addresses.
+    ("failure-proxy", &["model", "network", "protocol"]),
     ("cli", &BELOW_CLI),
     ("dohle", &["cli"]),
     // Feeds hostile bytes to everything that parses bytes.
@@ -260,8 +262,9 @@ const BELOW_BROKER: [&str; 23] = [
 
 /// The binary starts the broker with the network and store that it links, formats folders with the storage tool, and
 /// asks clusters for their state.
-const BELOW_CLI: [&str; 20] = [
+const BELOW_CLI: [&str; 21] = [
     "model",
+    "failure-proxy",
     "mirroring",
     "bucket",
     "kerberos",

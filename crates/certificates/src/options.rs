@@ -6,6 +6,8 @@ use clap::Args;
 
 use crate::members::Member;
 
+const DEFAULT_DAYS: u32 = 825;
+
 /// Make the certificates of a cluster and its users, or renew them.
 ///
 /// The first run creates a certificate authority (CA) in the folder. Each node and user gets a folder of its own with a
@@ -27,7 +29,7 @@ pub struct CertificatesOptions {
     pub(crate) users: Vec<Member>,
 
     /// Life of new certificates of nodes and users, in days
-    #[arg(long, value_name = "DAYS", default_value_t = 825, value_parser = clap::value_parser!(u32).range(1..=3650))]
+    #[arg(long, value_name = "DAYS", default_value_t = DEFAULT_DAYS, value_parser = clap::value_parser!(u32).range(1..=3650))]
     pub(crate) days: u32,
 
     /// Renew all certificates except the CA's
@@ -41,4 +43,22 @@ pub struct CertificatesOptions {
     /// Folder on the nodes to which their files will be copied, for the paths in their settings
     #[arg(long, value_name = "FOLDER")]
     pub(crate) node_folder: Option<PathBuf>,
+}
+
+impl CertificatesOptions {
+    /// The options of `--out FOLDER --node HOSTS`.
+    ///
+    /// # Errors
+    /// A message for the user, if one of the hosts is neither a name nor an address.
+    pub fn of_node(folder: PathBuf, hosts: &str) -> Result<Self, String> {
+        Ok(Self {
+            out: folder,
+            nodes: vec![Member::node(hosts).map_err(|error| error.to_string())?],
+            users: Vec::new(),
+            days: DEFAULT_DAYS,
+            renew: false,
+            dry_run: false,
+            node_folder: None,
+        })
+    }
 }

@@ -76,8 +76,9 @@ fn stores(stem: Option<&str>, folder: &Path, password: &str) -> String {
     keys + &store("truststore", "ca.p12")
 }
 
-/// Java reads these files as Latin-1, and a backslash as the beginning of an escape.
-fn escaped(value: &str) -> String {
+/// A value for a properties file. Java reads such files as Latin-1, and a backslash as the beginning of an escape.
+#[must_use]
+pub fn escaped(value: &str) -> String {
     let mut text = String::new();
     for c in value.chars() {
         match c {

@@ -3,6 +3,7 @@
 //! Each node is a process of this binary, so that a test can kill and freeze it. Nothing here relies on a clean end of
 //! `dohle dev`: the nodes and the owner of the temporary folder notice by themselves that it is gone.
 
+mod actions;
 mod addresses;
 mod ancestors;
 mod cluster;
@@ -10,10 +11,12 @@ mod command;
 mod control;
 mod folder;
 mod layout;
+mod listeners;
 mod node;
 mod options;
 mod ports;
 mod readiness;
+mod security;
 mod stopping;
 
 use std::io::{self, Write};
@@ -22,40 +25,40 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode, ExitStatus};
 use std::sync::{Arc, LazyLock};
-use std::time::Duration;
 
 use anyhow::{Context, bail};
 use dohle_config::Settings;
 use dohle_console::{ClusterAccess, Console, Identity};
+use dohle_failure_proxy::Proxy;
+use dohle_network::Acceptor;
+use dohle_network::tcp::{TcpAcceptor, TcpOptions};
 use dohle_schema_registry::Registry;
 use dohle_seams::Environment;
+use dohle_tls::TlsAcceptor;
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Handle};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
+use self::actions::Actions;
 use self::addresses::Addresses;
-use self::cluster::DevCluster;
+use self::cluster::{DevCluster, SHUTDOWN_MAX};
 use self::folder::Folder;
 use self::layout::Layout;
+use self::listeners::USUAL_PORT;
 use self::options::Action;
 pub(crate) use self::options::DevOptions;
 use self::readiness::{Probe, START_MAX};
+use self::security::Security;
 use self::stopping::StopRequests;
 use crate::tcp_network::TcpConnector;
 
-/// The port of node 1 for people.
-const USUAL_PORT: u16 = 9092;
 /// The exit status of a command that SIGINT has ended.
 const INTERRUPTED: u8 = 130;
-/// How long the clean shutdown of a cluster whose data is kept may take.
-const SHUTDOWN_MAX: Duration = Duration::from_secs(30);
 
 pub(crate) fn run(options: &DevOptions, started: Instant) -> anyhow::Result<ExitCode> {
     match &options.action {
-        Some(Action::Kill(options)) => control::send("kill", options),
-        Some(Action::Freeze(options)) => control::send("freeze", options),
-        Some(Action::Start(options)) => control::send("start", options),
+        Some(Action::Control(action)) => control::send(action),
         Some(Action::Node(options)) => node::run(options, started),
         Some(Action::TemporaryFolder) => folder::run_janitor(),
         None => Builder::new_current_thread()
@@ -70,28 +73,17 @@ pub(crate) fn run(options: &DevOptions, started: Instant) -> anyhow::Result<Exit
 async fn own(options: &DevOptions) -> anyhow::Result<ExitCode> {
     let mut requests = StopRequests::listen()?;
     let overrides = layout::read_overrides(&options.overrides)?;
+    security::check_overrides(&overrides, options)?;
+
     let folder = match &options.data {
         Some(path) => Folder::kept(path, options.nodes)?,
         None => Folder::temporary(options.nodes.unwrap_or(1))?,
     };
     let result = async {
-        let first_port = options.port.unwrap_or(if options.command.is_empty() {
-            USUAL_PORT
-        } else {
-            0
-        });
-        let ports = ports::reserve(first_port, folder.node_count)?;
+        let (nodes, _ports) = listeners::choose(options, folder.node_count)?;
         let layout = Layout {
-            // A free port of IPv4 may be in use with IPv6, which clients of `localhost` may try first.
-            host: if first_port == 0 {
-                "127.0.0.1"
-            } else {
-                "localhost"
-            },
-            ports: ports
-                .iter()
-                .map(|ports| (ports.broker.number, ports.controller.number))
-                .collect(),
+            security: Security::prepare(options, &nodes, &folder.path)?,
+            nodes,
             overrides: options.overrides.clone(),
         };
 
@@ -123,6 +115,10 @@ async fn serve(
 ) -> anyhow::Result<ExitCode> {
     cluster.start_all()?;
 
+    if options.users.is_empty() && options.listen.is_some_and(|ip| !ip.is_loopback()) {
+        say("whoever reaches this machine can use the brokers; --user makes clients log in");
+    }
+
     let registry = start_registry(overrides, &cluster.layout)?;
     let console = start_console(overrides, &cluster.layout, registry.as_ref())?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
@@ -143,12 +139,16 @@ async fn serve(
         _ = requests.next() => bail!("stopped before the cluster was ready"),
     }
 
+    let proxy = options.failures.then(|| start_proxy(cluster)).transpose()?;
+    let actions = Actions::new(cluster, &probe, proxy, &options.topics);
+
     let addresses = Addresses {
         cluster,
         console: console.as_ref().map(Console::url),
         registry: registry.as_ref().map(Registry::url),
         control: listener.local_addr()?,
     };
+    addresses.write_files()?;
 
     match (options.json, options.command.is_empty()) {
         // The program that has asked for them may have ended.
@@ -171,9 +171,34 @@ async fn serve(
 
     tokio::select! {
         code = needed => code,
-        never = control::serve(&listener, cluster, &probe) => match never {},
+        never = control::serve(&listener, &actions) => match never {},
         failed = report_ended_nodes(cluster) => failed,
     }
+}
+
+/// Starts the proxy for rules, on the addresses that the application knows.
+fn start_proxy(cluster: &DevCluster<'_>) -> anyhow::Result<Arc<Proxy>> {
+    let (config, _) = cluster.config(1)?;
+    let proxy = Proxy::new(config.socket_request_max_bytes.try_into()?);
+
+    for (from, to) in cluster
+        .layout
+        .nodes
+        .iter()
+        .filter_map(|node| node.proxy_route())
+    {
+        let acceptor = TcpAcceptor::bind(from, &TcpOptions::default());
+        let acceptor = acceptor.with_context(|| format!("cannot listen on {from}"))?;
+
+        let mut acceptor: Box<dyn Acceptor> = Box::new(acceptor);
+        if let Some(tls) = cluster.layout.security.server_tls()? {
+            acceptor = Box::new(TlsAcceptor::new(acceptor, tls));
+        }
+
+        tokio::spawn(Arc::clone(&proxy).serve(acceptor, to));
+    }
+
+    Ok(proxy)
 }
 
 /// Starts the schema registry. It creates its topic only with the first schema, so a test that does not use it sees
@@ -182,9 +207,9 @@ fn start_registry(overrides: &Settings, layout: &Layout) -> anyhow::Result<Optio
     const LISTENER: &str = "registry.listener";
 
     let property = |name: &str| match overrides.get(name) {
-        // All clients of these nodes are anonymous.
+        // It has no logins, even if the brokers have.
         None if name == "registry.anonymous.access" => Some("write".to_owned()),
-        None if name == LISTENER && layout.broker_port(1) != USUAL_PORT => {
+        None if name == LISTENER && layout.node(1).bound.port != USUAL_PORT => {
             Some("127.0.0.1:0".to_owned())
         }
         setting => setting.map(|setting| setting.value.clone()),
@@ -195,7 +220,7 @@ fn start_registry(overrides: &Settings, layout: &Layout) -> anyhow::Result<Optio
         Some(_) => dohle_schema_registry::Settings::read(&property)?,
         None => dohle_schema_registry::Settings::read(&property)?.on_any_port(),
     };
-    Ok(Some(Registry::start(settings, layout.client())?))
+    Ok(Some(Registry::start(settings, layout.internal_client())?))
 }
 
 fn start_console(
@@ -206,7 +231,7 @@ fn start_console(
     const LISTENER: &str = "console.listener";
 
     let property = |name: &str| match overrides.get(name) {
-        None if name == LISTENER && layout.broker_port(1) != USUAL_PORT => {
+        None if name == LISTENER && layout.node(1).bound.port != USUAL_PORT => {
             Some("127.0.0.1:0".to_owned())
         }
         setting => setting.map(|setting| setting.value.clone()),
@@ -221,7 +246,7 @@ fn start_console(
     let settings = crate::console::with_registry(settings, registry);
     Ok(Some(Console::start(
         settings,
-        ClusterAccess::new(layout.client(), Identity::Anonymous, None),
+        ClusterAccess::new(layout.internal_client(), Identity::Anonymous, None),
     )?))
 }
 

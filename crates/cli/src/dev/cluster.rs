@@ -1,21 +1,27 @@
-//! The nodes of `dohle dev`: formats, starts, kills, freezes and stops them.
+//! The nodes of `dohle dev`: formats, starts, kills, freezes and shuts them down.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::ExitStatus;
+use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use dohle_config::{RESERVE_MAX, ServerConfig};
 use dohle_model::readable::size;
 use dohle_seams::live::LiveDisk;
 use dohle_seams::{Disk, reserve_bytes};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::timeout;
 
 use super::folder::Folder;
 use super::layout::{self, Layout};
 use super::node::NodeProcess;
 use super::say;
 use crate::empty_directories::{self, Voters};
+
+/// How long the clean shutdown of a node may take.
+pub(super) const SHUTDOWN_MAX: Duration = Duration::from_secs(30);
 
 /// The cluster. All its users are tasks of the main thread.
 pub(super) struct DevCluster<'a> {
@@ -36,15 +42,19 @@ impl<'a> DevCluster<'a> {
         }
     }
 
+    /// The configuration of a node, and warnings about settings without effect.
+    pub(super) fn config(&self, id: u8) -> anyhow::Result<(ServerConfig, Vec<String>)> {
+        let properties = self.layout.properties(id, &self.folder.of_node(id))?;
+
+        // The nodes do not get the properties of the console, so they could not report a misspelt one.
+        layout::resolve(self.layout.overrides.iter().chain(&properties))
+    }
+
     /// Checks the configuration, formats the log directories that are new, and starts all nodes.
     pub(super) fn start_all(&self) -> anyhow::Result<()> {
         for id in self.layout.ids() {
             let log_dir = self.folder.of_node(id);
-            let properties = self.layout.properties(id, &log_dir)?;
-
-            // The nodes do not get the properties of the console, so they could not report a misspelt one.
-            let (config, warnings) =
-                layout::resolve(self.layout.overrides.iter().chain(&properties))?;
+            let (config, warnings) = self.config(id)?;
             layout::check_access(&config)?;
             if id == 1 {
                 for warning in &warnings {
@@ -74,6 +84,10 @@ impl<'a> DevCluster<'a> {
         if let Some(process) = processes.get_mut(&id)
             && process.exit_status().is_none()
         {
+            ensure!(
+                !process.is_shutting_down(),
+                "node {id} is still shutting down"
+            );
             return Ok(process.thaw()?);
         }
 
@@ -100,6 +114,68 @@ impl<'a> DevCluster<'a> {
             .get_mut(&id)
             .with_context(|| format!("node {id} is down, so it cannot be frozen"))?
             .freeze()?)
+    }
+
+    /// Returns when the node has ended after a clean shutdown. One that takes too long is killed.
+    pub(super) async fn shut_down(&self, id: u8) -> anyhow::Result<()> {
+        self.check_id(id)?;
+        let mut changes = signal(SignalKind::child()).context("cannot listen for signals")?;
+        let pid = self.begin_shutdown(id)?;
+
+        let ended = async {
+            loop {
+                if let Some(ended) = self.take_shut_down(id, pid)? {
+                    return anyhow::Ok(ended);
+                }
+
+                changes.recv().await;
+            }
+        };
+
+        let Ok(ended) = timeout(SHUTDOWN_MAX, ended).await else {
+            self.kill(id)?;
+            bail!(
+                "node {id} had not ended after {} s, and was killed",
+                SHUTDOWN_MAX.as_secs()
+            );
+        };
+
+        let (status, process) = ended?;
+        let log = process.end().await;
+        ensure!(
+            status.success(),
+            "the shutdown of node {id} has failed ({status}):{log}"
+        );
+        Ok(())
+    }
+
+    /// Returns the id of the process.
+    fn begin_shutdown(&self, id: u8) -> anyhow::Result<u32> {
+        let mut processes = self.processes.borrow_mut();
+        let process = processes.get_mut(&id);
+        let process = process.with_context(|| format!("node {id} is down already"))?;
+        ensure!(
+            !process.is_shutting_down(),
+            "node {id} is shutting down already"
+        );
+
+        process.shut_down()?;
+        Ok(process.pid())
+    }
+
+    /// Removes a node whose shutdown has ended. `None` while its process lives.
+    fn take_shut_down(
+        &self,
+        id: u8,
+        pid: u32,
+    ) -> anyhow::Result<Option<(ExitStatus, NodeProcess)>> {
+        let mut processes = self.processes.borrow_mut();
+        let process = processes.get_mut(&id).filter(|it| it.pid() == pid);
+        let process =
+            process.with_context(|| format!("node {id} was killed during its shutdown"))?;
+
+        let status = process.exit_status();
+        Ok(status.and_then(|status| Some((status, processes.remove(&id)?))))
     }
 
     fn check_id(&self, id: u8) -> anyhow::Result<()> {
@@ -140,6 +216,7 @@ impl<'a> DevCluster<'a> {
         let mut processes = self.processes.borrow_mut();
         let (id, status) = processes
             .iter_mut()
+            .filter(|(_, process)| !process.is_shutting_down())
             .find_map(|(id, process)| Some((*id, process.exit_status()?)))?;
         Some((id, status, processes.remove(&id)?))
     }

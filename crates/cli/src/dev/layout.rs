@@ -2,18 +2,20 @@
 
 use std::path::Path;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{bail, ensure};
 use dohle_client::Properties;
 use dohle_config::{RESERVE_MAX, SMALL_RESERVE, ServerConfig, Settings};
 use dohle_seams::live::LiveDisk;
 
+use super::listeners::NodeListeners;
+use super::security::Security;
 use crate::client_service::{CONSOLE, REGISTRY};
 use crate::configuration::HostSource;
 
 /// The properties that `--override` cannot set, with the option that does, if there is one.
 const OWN_PROPERTIES: [(&str, Option<&str>); 20] = [
-    ("listeners", Some("--port")),
-    ("advertised.listeners", Some("--port")),
+    ("listeners", Some("--port and --listen")),
+    ("advertised.listeners", Some("--advertise")),
     ("log.dir", Some("--data")),
     ("log.dirs", Some("--data")),
     ("metadata.log.dir", Some("--data")),
@@ -26,7 +28,7 @@ const OWN_PROPERTIES: [(&str, Option<&str>); 20] = [
     ("controller.quorum.bootstrap.servers", Some("--nodes")),
     ("cluster.id", None),
     ("controller.listener.names", None),
-    ("listener.security.protocol.map", None),
+    ("listener.security.protocol.map", Some("--user and --tls")),
     ("inter.broker.listener.name", None),
     ("security.inter.broker.protocol", None),
     ("console.broker.listener.name", None),
@@ -39,68 +41,75 @@ const COPIES_MAX: usize = 3;
 
 /// Where the nodes of a cluster listen, and what the user has set.
 pub(super) struct Layout {
-    /// The host that the brokers listen on and advertise.
-    pub(super) host: &'static str,
-    /// The ports of the broker and the controller of each node, from node 1.
-    pub(super) ports: Vec<(u16, u16)>,
+    /// The addresses of each node, from node 1.
+    pub(super) nodes: Vec<NodeListeners>,
+    pub(super) security: Security,
     pub(super) overrides: Vec<String>,
 }
 
 impl Layout {
     /// The ids of the nodes.
     pub(super) fn ids(&self) -> impl Iterator<Item = u8> + use<> {
-        (1..).take(self.ports.len())
+        (1..).take(self.nodes.len())
     }
 
     /// The number of controllers. The nodes with ids up to this are controllers. Two controllers would survive no
     /// failure.
     pub(super) fn controller_count(&self) -> usize {
-        if self.ports.len() < COPIES_MAX {
+        if self.nodes.len() < COPIES_MAX {
             1
         } else {
             COPIES_MAX
         }
     }
 
-    pub(super) fn broker_port(&self, id: u8) -> u16 {
-        self.ports[usize::from(id) - 1].0
+    pub(super) fn node(&self, id: u8) -> &NodeListeners {
+        &self.nodes[usize::from(id) - 1]
     }
 
-    pub(super) fn address(&self, id: u8) -> String {
-        format!("{}:{}", self.host, self.broker_port(id))
-    }
-
+    /// The addresses for the application.
     pub(super) fn bootstrap_servers(&self) -> String {
-        self.ids()
-            .map(|id| self.address(id))
-            .collect::<Vec<_>>()
-            .join(",")
+        let addresses = self.nodes.iter().map(|node| node.advertised.to_string());
+        addresses.collect::<Vec<_>>().join(",")
     }
 
-    /// The properties of a client of the cluster.
-    pub(super) fn client(&self) -> Properties {
+    /// The properties of a client that is a part of the cluster. It needs no login, and no rule hits it.
+    pub(super) fn internal_client(&self) -> Properties {
+        let addresses = self
+            .nodes
+            .iter()
+            .map(|node| node.internal_address().to_string());
+
         let mut properties = Properties::default();
-        properties.set("bootstrap.servers", &self.bootstrap_servers());
+        properties.set(
+            "bootstrap.servers",
+            &addresses.collect::<Vec<_>>().join(","),
+        );
         properties
     }
 
     /// The properties of a node as `NAME=VALUE`. Later ones replace earlier ones.
     pub(super) fn properties(&self, id: u8, log_dir: &Path) -> anyhow::Result<Vec<String>> {
-        let log_dir = log_dir.to_str().filter(|path| !path.contains(','));
-        let log_dir = log_dir.context("the path of the folder must be UTF-8 without commas")?;
-        let node_count = self.ports.len();
-        let controllers = &self.ports[..self.controller_count()];
+        let Some(log_dir) = log_dir.to_str().filter(|path| !path.contains(',')) else {
+            bail!(
+                "the path {} has a comma or is not UTF-8, so it cannot be in log.dirs: choose another folder with TMPDIR \
+                 or --data",
+                log_dir.display()
+            )
+        };
+
+        let node_count = self.nodes.len();
+        let controllers = &self.nodes[..self.controller_count()];
         let voters = controllers
             .iter()
             .zip(1..)
-            .map(|((_, port), id)| format!("{id}@127.0.0.1:{port}"));
+            .map(|(node, id)| format!("{id}@127.0.0.1:{}", node.controller));
 
-        let (roles, controller) = match controllers.get(usize::from(id) - 1) {
-            Some((_, port)) => (
-                "broker,controller",
-                format!(",CONTROLLER://127.0.0.1:{port}"),
-            ),
-            None => ("broker", String::new()),
+        let is_controller = usize::from(id) <= controllers.len();
+        let roles = if is_controller {
+            "broker,controller"
+        } else {
+            "broker"
         };
 
         let replicas = node_count.min(COPIES_MAX);
@@ -108,7 +117,6 @@ impl Layout {
         let mut properties = vec![
             format!("node.id={id}"),
             format!("process.roles={roles}"),
-            format!("listeners=PLAINTEXT://{}{controller}", self.address(id)),
             format!(
                 "controller.quorum.voters={}",
                 voters.collect::<Vec<_>>().join(",")
@@ -122,7 +130,15 @@ impl Layout {
             "group.initial.rebalance.delay.ms=0".to_owned(),
             "group.streams.initial.rebalance.delay.ms=0".to_owned(),
             "monitoring.listener=".to_owned(),
+            // The records of tests often have old timestamps. Kafka's other settings of this time take precedence.
+            "log.retention.hours=-1".to_owned(),
         ];
+
+        properties.extend(
+            self.node(id)
+                .properties(is_controller, self.security.node_protocol()),
+        );
+        properties.extend(self.security.properties());
 
         for topic in [
             "offsets.topic",
@@ -170,15 +186,6 @@ pub(super) fn read_overrides(overrides: &[String]) -> anyhow::Result<Settings> {
         }
     }
 
-    let is_of_security =
-        |name: &&str| name.starts_with("sasl.enabled.") || name.starts_with("ssl.keystore.");
-    let of_security = settings.iter().map(|(name, _)| name).find(is_of_security);
-    ensure!(
-        of_security.is_none(),
-        "--override: {} has no effect, because dohle dev listens on PLAINTEXT only; 'dohle server' has TLS and SASL",
-        of_security.unwrap_or_default()
-    );
-
     settings.resolve_references(&HostSource(&LiveDisk));
     Ok(settings)
 }
@@ -191,8 +198,8 @@ pub(super) fn check_access(config: &ServerConfig) -> anyhow::Result<()> {
     });
     ensure!(
         is_open,
-        "--override: all nodes and clients of dohle dev are User:ANONYMOUS, whom this authorizer keeps out: also set \
-         allow.everyone.if.no.acl.found=true, or super.users=User:ANONYMOUS"
+        "--override: the nodes of dohle dev, and clients without --user, are User:ANONYMOUS, whom this authorizer keeps \
+         out: also set super.users=User:ANONYMOUS, or allow.everyone.if.no.acl.found=true"
     );
 
     Ok(())
@@ -213,14 +220,28 @@ pub(super) fn resolve<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::dev::listeners::Address;
 
     fn config(node_count: u16, id: u8, overrides: &[&str]) -> ServerConfig {
-        let ports = (1..=node_count)
-            .map(|index| (9000 + index, 9100 + index))
-            .collect();
+        let node = |index| {
+            let address = Address {
+                host: "localhost".to_owned(),
+                port: 9000 + index,
+            };
+
+            NodeListeners {
+                bound: address.clone(),
+                local: address.clone(),
+                advertised: address,
+                behind_proxy: None,
+                internal: None,
+                controller: 9100 + index,
+            }
+        };
+
         let layout = Layout {
-            host: "localhost",
-            ports,
+            nodes: (1..=node_count).map(node).collect(),
+            security: Security::default(),
             overrides: overrides.iter().map(|it| (*it).into()).collect(),
         };
         let (config, warnings) =
@@ -272,12 +293,7 @@ mod tests {
             7
         );
 
-        for text in [
-            "log.dirs=/",
-            " listeners = PLAINTEXT://:1",
-            "sasl.enabled.mechanisms=PLAIN",
-            "no-value",
-        ] {
+        for text in ["log.dirs=/", " listeners = PLAINTEXT://:1", "no-value"] {
             assert!(read_overrides(&[text.to_owned()]).is_err(), "{text}");
         }
     }

@@ -28,6 +28,8 @@ const FULL_DISK_WARNING: &str = "the disk is almost full";
 pub(super) struct NodeProcess {
     process: Child,
     is_frozen: bool,
+    /// Whether an action waits for the end of the process, which is then no news to anybody else.
+    is_shutting_down: bool,
     thawer: Option<Thawer>,
     last_lines: Arc<Mutex<VecDeque<String>>>,
     log_reader: JoinHandle<()>,
@@ -69,6 +71,7 @@ impl NodeProcess {
         Ok(Self {
             process,
             is_frozen: false,
+            is_shutting_down: false,
             thawer: None,
             last_lines,
             log_reader,
@@ -111,9 +114,24 @@ impl NodeProcess {
         self.signal(Signal::CONT).map(drop)
     }
 
-    /// Begins a clean shutdown.
+    pub(super) fn is_shutting_down(&self) -> bool {
+        self.is_shutting_down
+    }
+
+    /// Begins a clean shutdown for the action `shutdown`.
+    pub(super) fn shut_down(&mut self) -> io::Result<()> {
+        self.terminate()?;
+        self.is_shutting_down = true;
+        Ok(())
+    }
+
+    /// Begins a clean shutdown, or takes over the one of an action. A second signal would end the node at once.
     pub(super) fn terminate(&mut self) -> io::Result<()> {
-        self.signal(Signal::TERM).and_then(|_| self.thaw())
+        if !std::mem::take(&mut self.is_shutting_down) {
+            self.signal(Signal::TERM)?;
+        }
+
+        self.thaw()
     }
 
     /// Sends SIGKILL, and does not wait.

@@ -1,33 +1,42 @@
 //! The command line of `dohle dev`.
 
 use std::ffi::OsString;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroU32;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, value_parser};
 use dohle_client::admin::NewTopic;
+use dohle_failure_proxy::RuleId;
+use dohle_model::TopicName;
 
+use super::listeners::Advertised;
+use super::security::User;
 use crate::command_line::ServerOptions;
 
 /// The most nodes of one cluster.
 pub(super) const NODES_MAX: u8 = 9;
-/// The variable with the address for `kill`, `freeze` and `start`.
+/// The variable with the address for the actions, such as `kill`.
 pub(super) const CONTROL_VARIABLE: &str = "DOHLE_DEV_CONTROL";
 
 const EXAMPLES: &str = "\
 Examples:
   dohle dev --topic orders:3               a broker on localhost:9092, a schema registry and the console, until Ctrl-C
   dohle dev --nodes 3 -- go test ./...     a cluster for as long as the command runs
-  dohle dev kill 2                         within that command: kill node 2";
+  dohle dev kill 2                         within that command: kill node 2
+  dohle dev --tls --user alice:secret      clients must use TLS and log in
+  dohle dev --failures                     allow rules, such as the next one
+  dohle dev fail Produce NOT_ENOUGH_REPLICAS --topic orders --times 3";
 
 /// Start a cluster for tests and development.
 ///
-/// The nodes listen on loopback only, have no rebalance delay, and ignore all KAFKA_* variables. Their data is deleted
-/// at the end unless --data names a folder. They end with this process, and this process ends with the one that has
-/// started it.
+/// The nodes listen on loopback by default, have no rebalance delay, let no record expire, and ignore all KAFKA_*
+/// variables. Their data is deleted at the end unless --data names a folder. They end with this process, and this
+/// process ends with the one that has started it.
 ///
 /// A COMMAND runs once all topics have leaders. It gets the addresses in KAFKA_BOOTSTRAP_SERVERS, SCHEMA_REGISTRY_URL,
-/// DOHLE_DEV_CONSOLE and DOHLE_DEV_CONTROL, and its exit status becomes that of dohle dev.
+/// DOHLE_DEV_CONSOLE and DOHLE_DEV_CONTROL, and files with the settings of clients in DOHLE_DEV_CLIENT_CONFIG,
+/// DOHLE_DEV_LIBRDKAFKA_CONFIG and DOHLE_DEV_CA_FILE. Its exit status becomes that of dohle dev.
 #[derive(Debug, Args)]
 #[command(
     args_conflicts_with_subcommands = true,
@@ -52,6 +61,26 @@ pub(crate) struct DevOptions {
     #[arg(long, short)]
     pub(super) port: Option<u16>,
 
+    /// Address on which the brokers listen for clients, such as 0.0.0.0 [default: loopback]
+    #[arg(long, value_name = "IP")]
+    pub(super) listen: Option<IpAddr>,
+
+    /// Where clients reach the brokers: one HOST for all, or HOST:PORT for each, with commas [default: where they listen]
+    #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', value_parser = Advertised::parse)]
+    pub(super) advertise: Vec<Advertised>,
+
+    /// Add a user for PLAIN and SCRAM, and let only users in; may be repeated
+    #[arg(long = "user", value_name = "NAME:PASSWORD", value_parser = User::parse)]
+    pub(super) users: Vec<User>,
+
+    /// Serve clients with TLS, with a certificate authority of its own
+    #[arg(long)]
+    pub(super) tls: bool,
+
+    /// Put a proxy in front of the brokers, for the actions fail, delay and lose-response
+    #[arg(long)]
+    pub(super) failures: bool,
+
     /// Keep the data in this folder, and continue with the data that it has
     #[arg(long, value_name = "FOLDER")]
     pub(super) data: Option<PathBuf>,
@@ -75,12 +104,8 @@ pub(crate) struct DevOptions {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Action {
-    /// Kill a node of a running dohle dev with SIGKILL
-    Kill(ControlOptions),
-    /// Freeze a node with SIGSTOP, so that its connections stay open and get no answers
-    Freeze(ControlOptions),
-    /// Start a killed node or continue a frozen one, and wait until its replicas are in sync
-    Start(ControlOptions),
+    #[command(flatten)]
+    Control(ControlAction),
     /// Be a node of the parent process
     #[command(hide = true)]
     Node(ServerOptions),
@@ -89,14 +114,120 @@ pub(super) enum Action {
     TemporaryFolder,
 }
 
+/// What a running `dohle dev` can be asked to do.
+#[derive(Debug, Subcommand)]
+pub(super) enum ControlAction {
+    /// Kill a node of a running dohle dev with SIGKILL
+    Kill(NodeOptions),
+    /// Freeze a node with SIGSTOP, so that its connections stay open and get no answers
+    Freeze(NodeOptions),
+    /// Stop a node with a clean shutdown, and wait until it has ended
+    Shutdown(NodeOptions),
+    /// Start a node that is down or continue a frozen one, and wait until its replicas are in sync
+    Start(NodeOptions),
+    /// Remove all records, groups, transactions, schemas and rules, and create the topics of --topic again
+    Reset(ControlOptions),
+    /// Add a rule that answers requests with an error, and print its id (needs --failures)
+    Fail {
+        /// Kafka's name of the API, such as Produce, Fetch, OffsetCommit or EndTxn
+        api: String,
+        /// Kafka's name of the error, such as NOT_ENOUGH_REPLICAS
+        error: String,
+        #[command(flatten)]
+        scope: ScopeOptions,
+    },
+    /// Add a rule that carries out requests and holds back their responses, and print its id (needs --failures)
+    Delay {
+        /// Kafka's name of the API, such as Produce, Fetch, OffsetCommit or Metadata
+        api: String,
+        /// How long each response is held back
+        milliseconds: u32,
+        #[command(flatten)]
+        scope: ScopeOptions,
+    },
+    /// Add a rule that carries out requests and closes their connections, and print its id (needs --failures)
+    LoseResponse {
+        /// Kafka's name of the API, such as Produce, OffsetCommit or EndTxn
+        api: String,
+        #[command(flatten)]
+        scope: ScopeOptions,
+    },
+    /// Print how many requests a rule has hit
+    Fired(RuleOptions),
+    /// End a rule
+    Remove(RuleOptions),
+}
+
+impl ControlAction {
+    /// The value of `--control`.
+    pub(super) fn address(&self) -> Option<SocketAddr> {
+        let options = match self {
+            Self::Kill(it) | Self::Freeze(it) | Self::Shutdown(it) | Self::Start(it) => &it.control,
+            Self::Reset(control) => control,
+            Self::Fail { scope, .. }
+            | Self::Delay { scope, .. }
+            | Self::LoseResponse { scope, .. } => &scope.control,
+            Self::Fired(it) | Self::Remove(it) => &it.control,
+        };
+
+        options.control
+    }
+}
+
 #[derive(Debug, Args)]
 pub(super) struct ControlOptions {
+    /// The control address that dohle dev has printed [default: $DOHLE_DEV_CONTROL]
+    #[arg(long, value_name = "IP:PORT")]
+    control: Option<SocketAddr>,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct NodeOptions {
     /// The id of the node, from 1
     pub(super) node: u8,
 
-    /// The control address that dohle dev has printed [default: $DOHLE_DEV_CONTROL]
-    #[arg(long, value_name = "IP:PORT")]
-    pub(super) control: Option<SocketAddr>,
+    #[command(flatten)]
+    control: ControlOptions,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct ScopeOptions {
+    /// Only requests for this topic
+    #[arg(long, value_name = "NAME", value_parser = topic_name)]
+    pub(super) topic: Option<String>,
+
+    /// Only requests for this group
+    #[arg(long, value_name = "ID")]
+    pub(super) group: Option<String>,
+
+    /// Only the next COUNT requests [default: all, until the rule is removed]
+    #[arg(long, value_name = "COUNT", value_parser = times)]
+    pub(super) times: Option<NonZeroU32>,
+
+    #[command(flatten)]
+    control: ControlOptions,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct RuleOptions {
+    /// The id that fail, delay or lose-response has printed
+    pub(super) rule: RuleId,
+
+    #[command(flatten)]
+    control: ControlOptions,
+}
+
+/// Refuses a name that no topic can have, because its rule would never fire.
+fn topic_name(text: &str) -> Result<String, String> {
+    TopicName::from(text)
+        .validate()
+        .map_err(|error| error.to_string())?;
+    Ok(text.to_owned())
+}
+
+fn times(text: &str) -> Result<NonZeroU32, String> {
+    text.parse()
+        .map_err(|_| format!("expected a number from 1 to {}", u32::MAX))
 }
 
 /// Reads the value of `--topic`. The controller checks the name and the settings.

@@ -1,13 +1,18 @@
-//! Creates the topics, and waits until the nodes can serve them. It asks each node, because a client may ask any.
+//! Creates the users and the topics, empties the cluster, and waits until the nodes show the result. It asks each node,
+//! because a client may ask any.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use dohle_client::admin::{Execution, NewTopic};
-use dohle_client::{Admin, ClientError, Cluster, Route};
+use dohle_client::{Admin, ClientError, Cluster, Route, ScramHash, new_credential};
 use dohle_model::Uuid;
-use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::{FindCoordinatorRequest, MetadataRequest, MetadataResponse};
+use dohle_protocol::messages::{
+    AlterUserScramCredentialsRequest, FindCoordinatorRequest, MetadataRequest, MetadataResponse,
+};
+use dohle_protocol::{ErrorCode, Request};
+use dohle_security::scram::ITERATIONS_MIN;
 use tokio::time::{sleep, timeout};
 
 use super::cluster::DevCluster;
@@ -36,7 +41,7 @@ pub(super) struct Probe<'a> {
 impl<'a> Probe<'a> {
     pub(super) fn new(cluster: &'a DevCluster<'a>) -> anyhow::Result<Self> {
         // Refused connections are expected here.
-        let client = Cluster::new(&cluster.layout.client(), "dohle-dev", |_| {})
+        let client = Cluster::new(&cluster.layout.internal_client(), "dohle-dev", |_| {})
             .map_err(|error| anyhow!(error.message()))?;
         Ok(Self { cluster, client })
     }
@@ -46,8 +51,77 @@ impl<'a> Probe<'a> {
         let node_count = usize::from(self.cluster.folder.node_count);
         self.wait_until_all_see(|metadata| metadata.brokers.len() == node_count)
             .await;
-        tokio::try_join!(self.create_internal_topics(), self.create(topics))?;
+        self.create_users().await?;
 
+        let ((), existing) = tokio::try_join!(self.create_internal_topics(), self.create(topics))?;
+        for topic in existing {
+            say(&format!(
+                "the topic {} exists, and keeps its partitions and settings",
+                topic.name
+            ));
+        }
+
+        self.wait_for_topics(topics).await;
+        Ok(())
+    }
+
+    /// Deletes all topics, and creates the internal ones and `topics` again. Groups, transactions and schemas end with
+    /// their topics. All nodes must be running.
+    ///
+    /// The rest of the metadata stays. Above all, the cluster gives no producer an id that an older one still uses.
+    pub(super) async fn empty(&self, topics: &[NewTopic]) -> anyhow::Result<()> {
+        self.delete(|_| true).await?;
+
+        // A client of the application may have had a topic created automatically, with other partitions.
+        let mut missing = self.create(topics).await?;
+        while !missing.is_empty() {
+            self.delete(|name| missing.iter().any(|topic| topic.name == name))
+                .await?;
+            missing = self.create(&missing).await?;
+        }
+
+        self.create_internal_topics().await?;
+        self.wait_for_topics(topics).await;
+        Ok(())
+    }
+
+    /// Deletes the topics with some names in one step, and returns once no node knows them.
+    async fn delete(&self, is_chosen: impl Fn(&str) -> bool) -> anyhow::Result<()> {
+        let mut doomed = BTreeMap::new();
+        for id in self.cluster.running() {
+            let metadata = self
+                .metadata_of(id)
+                .await
+                .map_err(|error| anyhow!(error.message()))?;
+            let topics = metadata
+                .topics
+                .into_iter()
+                .filter_map(|topic| Some((topic.name?, topic.topic_id)));
+            doomed.extend(topics.filter(|(name, _)| is_chosen(name)));
+        }
+
+        let names: Vec<String> = doomed.keys().cloned().collect();
+        for (name, result) in Admin::new(self.client.clone()).delete_topics(&names).await {
+            match result {
+                Err(error) if error.code() != Some(ErrorCode::UnknownTopicOrPartition) => {
+                    bail!("cannot delete the topic {name}: {}", error.message())
+                }
+                _ => {}
+            }
+        }
+
+        let ids: BTreeSet<Uuid> = doomed.into_values().collect();
+        self.wait_until_all_see(|metadata| {
+            !metadata
+                .topics
+                .iter()
+                .any(|topic| ids.contains(&topic.topic_id))
+        })
+        .await;
+        Ok(())
+    }
+
+    async fn wait_for_topics(&self, topics: &[NewTopic]) {
         let names = INTERNAL_TOPICS
             .iter()
             .map(|(name, _)| *name)
@@ -67,7 +141,6 @@ impl<'a> Probe<'a> {
         };
 
         self.wait_until_all_see(is_ready).await;
-        Ok(())
     }
 
     /// Returns once a node that has been started is in sync, and the replicas that have waited for it. Without a quorum
@@ -131,17 +204,51 @@ impl<'a> Probe<'a> {
     }
 
     async fn metadata_of(&self, id: u8) -> Result<MetadataResponse, ClientError> {
-        let mut connection = self
-            .client
-            .open_address("127.0.0.1", self.cluster.layout.broker_port(id))
-            .await?;
+        let request = MetadataRequest {
+            topics: None,
+            ..Default::default()
+        };
 
-        connection
-            .call(&MetadataRequest {
-                topics: None,
-                ..Default::default()
-            })
-            .await
+        self.ask_node(id, &request).await
+    }
+
+    async fn ask_node<Q: Request>(&self, id: u8, request: &Q) -> Result<Q::Response, ClientError> {
+        let port = self.cluster.layout.node(id).internal_address().port;
+        let mut connection = self.client.open_address("127.0.0.1", port).await?;
+        connection.call(request).await
+    }
+
+    /// Gives the users their credentials for SCRAM. A node answers a change once its own metadata has it, so each node
+    /// is asked.
+    async fn create_users(&self) -> anyhow::Result<()> {
+        for user in &self.cluster.layout.security.users {
+            // One request can make only one change to a user.
+            for hash in [ScramHash::Sha256, ScramHash::Sha512] {
+                let request = AlterUserScramCredentialsRequest {
+                    upsertions: vec![new_credential(
+                        &user.name,
+                        hash,
+                        ITERATIONS_MIN,
+                        &user.password,
+                    )],
+                    deletions: Vec::new(),
+                };
+
+                for id in self.cluster.running() {
+                    let altered = self.ask_node(id, &request).await.and_then(|response| {
+                        let mut results = response.results.iter();
+                        results.try_for_each(|it| {
+                            ClientError::check(it.error_code, it.error_message.as_deref())
+                        })
+                    });
+
+                    altered
+                        .map_err(|error| anyhow!("--user {}: {}", user.name, error.message()))?;
+                }
+            }
+        }
+
+        Ok(())
     }
 
     /// Has a broker create the internal topics as it would for the first client, which would have to ask again after a
@@ -173,18 +280,18 @@ impl<'a> Probe<'a> {
         Ok(())
     }
 
-    async fn create(&self, topics: &[NewTopic]) -> anyhow::Result<()> {
+    /// Returns the topics that have existed before.
+    async fn create(&self, topics: &[NewTopic]) -> anyhow::Result<Vec<NewTopic>> {
+        let mut existing = Vec::new();
         if topics.is_empty() {
-            return Ok(());
+            return Ok(existing);
         }
 
         let admin = Admin::new(self.client.clone());
         for (name, result) in admin.create_topics(topics, Execution::Apply).await {
             match result {
                 Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {
-                    say(&format!(
-                        "the topic {name} exists, and keeps its partitions and settings"
-                    ));
+                    existing.extend(topics.iter().find(|topic| topic.name == name).cloned());
                 }
                 result => result
                     .map_err(|error| anyhow!(error.message()))
@@ -192,6 +299,6 @@ impl<'a> Probe<'a> {
             }
         }
 
-        Ok(())
+        Ok(existing)
     }
 }
