@@ -7,6 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use dohle_integration_tests::broker::{binary, wait_until_listening};
 use dohle_integration_tests::checkout::package_folder;
+use dohle_integration_tests::java;
 use dohle_integration_tests::observer::Observer;
 use dohle_integration_tests::ports::free_port;
 use dohle_integration_tests::process::{Running, run_to_end, said};
@@ -24,6 +25,9 @@ pub(crate) fn trials() -> Vec<Trial> {
     vec![trial_with_brokers("packages::install_and_serve", || {
         if said("id", &["-u"])?.trim() != "0" {
             return skip(&Missing("root, needed by the tests of packages".to_owned()));
+        }
+        if let Err(missing) = java::check_toolchain("the tests of packages") {
+            return skip(&missing);
         }
 
         install_and_serve().map(|()| Completion::Completed)
@@ -69,8 +73,8 @@ fn checksums_and_bills_are_right(packages: &Path) -> Result<()> {
         .succeed(PATIENCE)?
         .output;
     ensure!(
-        checked.len() == 6,
-        "four packages and two bills should have checksums: {checked:?}"
+        checked.len() == 9,
+        "six packages, the sources of the jar and two bills should have checksums: {checked:?}"
     );
 
     let bill: Value = serde_json::from_slice(&fs::read(

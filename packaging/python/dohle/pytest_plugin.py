@@ -9,7 +9,7 @@ from . import Cluster, start
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line("markers", "dohle(nodes, topics, overrides, data, verbose): the cluster of dohle_cluster")
+    config.addinivalue_line("markers", "dohle(**options): the arguments of dohle.start for the fixture dohle_cluster")
 
 
 @pytest.fixture

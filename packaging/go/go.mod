@@ -1,0 +1,3 @@
+module dohle
+
+go 1.21
