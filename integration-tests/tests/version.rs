@@ -16,6 +16,10 @@ fn the_chart_and_the_manual_name_this_version() {
         ("docs/upgrading.md", format!("**version {version}**")),
         ("docs/upgrading.md", format!("dohle_{version}_amd64.deb")),
         ("docs/installation.md", format!("dohle_{version}_amd64.deb")),
+        (
+            "docs/guides/tests.md",
+            format!("<artifactId>dohle</artifactId><version>{version}</version>"),
+        ),
         ("docs/kubernetes.md", format!("`{version}`")),
         (
             "fuzz/Cargo.lock",
