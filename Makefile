@@ -62,7 +62,7 @@ override LONG = 1
 endif
 SELECTION = $(if $(FAMILIES),DOHLE_FAMILIES='$(FAMILIES)') $(if $(LONG),DOHLE_LONG_TESTS='$(LONG)')
 # Options of `make simulate` and `make simulate-*`: the number of seeds and the first of them, or the only one. For
-# `make upgrade`, FROM is the earlier build: the path of a binary, or a commit.
+# `make upgrade` and `make test-image-upgrade`, FROM is the earlier build: the path of a binary, or a commit.
 SEEDS ?= 100
 FROM ?=
 SEED ?=
@@ -121,6 +121,16 @@ package: build ## Building: Build a Debian package, a tarball, a wheel, an npm p
 .PHONY: test-package
 test-package: setup-clients build ## More tests: Test the binary of the packages with the quick start, checksums, codecs and TLS (ARCH=aarch64 under QEMU)
 	scripts/test-package "$(DIST)" $(CROSS)
+
+.PHONY: test-image test-image-upgrade
+test-image: $(if $(DOHLE_BIN),,quick) ## More tests: Run the image in Podman, with Compose and Testcontainers, as root (FILTER=name)
+	@scripts/setup containers || echo "The test says whether an engine can run without that." >&2
+	scripts/test-image "$${DOHLE_BIN:-$(DOHLE)}" $(if $(FILTER),-k '$(FILTER)')
+
+test-image-upgrade: setup-clients ## More tests: Upgrade the manual's Compose files from the previous release, which it builds once (or FROM=path-or-commit)
+	$(BUILD_FOR_TESTS)
+	earlier=$$(CARGO_MANIFEST_DIR="$(CURDIR)/integration-tests" "$(CARGO_TARGET_DIR)/debug/failover" earlier-build $(if $(FROM),'$(FROM)')) && \
+		DOHLE_EARLIER_BIN=$$earlier $(MAKE) test-image FILTER=upgrade
 
 cluster: quick ## Every day: Start three brokers on localhost:9092, 9192 and 9292, with their data in ./data/cluster
 	@exec scripts/cluster "$(DOHLE)" $(ARGS)
@@ -256,7 +266,7 @@ chart: ## More tests: Lint the Helm chart, and install its examples into a Kuber
 	scripts/kubernetes chart
 
 kubernetes: quick ## More tests: Install, roll, grow and shrink the Helm chart's cluster under load, as root (ARGS="kill grow", see --help)
-	scripts/package "$${DOHLE_BIN:-$(DOHLE)}" "$(CARGO_TARGET_DIR)/kubernetes" >/dev/null
+	scripts/package "$${DOHLE_BIN:-$(DOHLE)}" "$(CARGO_TARGET_DIR)/kubernetes" container >/dev/null
 	scripts/kubernetes cluster "$(CARGO_TARGET_DIR)/kubernetes/container/root" $(ARGS)
 
 endurance: quick ## Clusters under load: Commit 100 million offsets and compact 10 million keys; continues an interrupted run (ARGS="--keys ...")

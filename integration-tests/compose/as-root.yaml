@@ -19,3 +19,6 @@ services:
       KAFKA_LOG_DIRS: /srv/records
     healthcheck:
       test: test "$$(whoami)" = root && </dev/tcp/localhost/9092
+
+volumes:
+  records:

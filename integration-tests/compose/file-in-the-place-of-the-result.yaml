@@ -12,3 +12,6 @@ services:
       - records:/var/lib/kafka/data
     healthcheck:
       test: pgrep dohle && grep -qx node.id=7 /var/lib/kafka/data/meta.properties
+
+volumes:
+  records:

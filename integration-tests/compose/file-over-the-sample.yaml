@@ -11,3 +11,6 @@ services:
       - records:/var/lib/kafka
     healthcheck:
       test: grep -qx node.id=7 /var/lib/kafka/data/meta.properties
+
+volumes:
+  records:

@@ -20,3 +20,6 @@ services:
       KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS: 0
     healthcheck:
       test: ["CMD", "ub", "kafka-ready", "1", "10", "--bootstrap-servers=kafka:29092"]
+
+volumes:
+  records:

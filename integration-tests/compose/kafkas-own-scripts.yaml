@@ -13,3 +13,6 @@ services:
         exec bin/kafka-server-start.sh config/server.properties --override group.initial.rebalance.delay.ms=0
     healthcheck:
       test: ["CMD", "/opt/kafka/bin/kafka-cluster.sh", "cluster-id", "--bootstrap-server", "localhost:9092"]
+
+volumes:
+  records:

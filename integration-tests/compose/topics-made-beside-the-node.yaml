@@ -21,3 +21,6 @@ services:
         wait
     healthcheck:
       test: test -d /bitnami/kafka/data/events-0
+
+volumes:
+  records:

@@ -27,12 +27,14 @@ mod session;
 mod topic;
 mod upgrade;
 
+use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Parser, Subcommand};
+use dohle_integration_tests::builds::{PREVIOUS_RELEASE, binary_of};
 use dohle_integration_tests::interrupt;
 use dohle_integration_tests::java::check_toolchain;
 
@@ -66,6 +68,12 @@ struct Arguments {
 #[derive(Debug, Subcommand)]
 enum Command {
     Upgrade(upgrade::Arguments),
+    /// Prints the path of the binary from which `upgrade` starts, for other tests of an upgrade.
+    EarlierBuild {
+        /// The path of a binary, or a commit of this repository, which is built first.
+        #[arg(value_name = "PATH-OR-COMMIT", default_value = PREVIOUS_RELEASE)]
+        from: String,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -178,6 +186,10 @@ fn main() -> Result<ExitCode> {
 
     let is_clean = match &arguments.command {
         Some(Command::Upgrade(arguments)) => upgrade::run(arguments)?,
+        Some(Command::EarlierBuild { from }) => {
+            writeln!(std::io::stdout(), "{}", binary_of(from)?.display())?;
+            true
+        }
         None => failover(&arguments.failover)?,
     };
 

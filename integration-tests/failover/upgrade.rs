@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
-use dohle_integration_tests::builds::binary_of;
+use dohle_integration_tests::builds::{PREVIOUS_RELEASE, binary_of};
 use dohle_integration_tests::nodes::{Program, dohle};
 
 use crate::Common;
@@ -29,8 +29,8 @@ const MORE_MS: f64 = 250.0;
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     /// The earlier build: the path of its binary, or a commit of this repository, which is built first. The default is
-    /// the previous release, 0.3.0.
-    #[arg(long, value_name = "PATH-OR-COMMIT", default_value = "ad76a11")]
+    /// the previous release.
+    #[arg(long, value_name = "PATH-OR-COMMIT", default_value = PREVIOUS_RELEASE)]
     from: String,
     /// Number of upgrades, each with a way back.
     #[arg(long, default_value_t = 1)]

@@ -9,6 +9,9 @@ use crate::cache::made_once;
 use crate::checkout::package_folder;
 use crate::process::{run_to_end, spawn};
 
+/// The commit of 0.3.0, from which upgrades are tested.
+pub const PREVIOUS_RELEASE: &str = "ad76a11";
+
 /// The binary that `name` stands for: a file, or a commit of this repository.
 ///
 /// # Errors
@@ -103,7 +106,8 @@ fn build(commit: &str, out: &Path) -> Result<()> {
         make.env_remove("RUSTC_WRAPPER");
     }
 
-    // Its output shows the progress.
+    // Its output shows the progress. Standard output is left to the caller.
+    make.stdout(std::io::stderr());
     let built = spawn(&mut make).and_then(|mut make| make.wait());
     git(&["worktree", "remove", "--force", &sources_name])?;
     ensure!(

@@ -8,7 +8,6 @@ mod cluster_tools;
 mod cold_reads;
 mod command_line;
 mod compaction;
-mod compose;
 mod configs;
 mod console;
 mod console_access;

@@ -1,7 +1,7 @@
-//! Runs the containers of a compose file or a manifest, with our image in the place of Kafka's.
+//! Runs the containers of a manifest, with our image in the place of Kafka's.
 //!
-//! No container engine is needed: each container is a host of its own whose root folder is the image. Containers with
-//! other images do not run. One more host is the user's machine, from which the brokers are used.
+//! No kubelet is needed: each container is a host of its own whose root folder is the image. One more host is the
+//! user's machine, from which the brokers are used.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -13,10 +13,7 @@ use dohle_integration_tests::broker::binary;
 use dohle_integration_tests::hosts::{Host, Network};
 use dohle_integration_tests::process::{Finished, Running, run_to_end};
 use dohle_integration_tests::waiting::{PATIENCE, wait_for};
-use serde::Deserialize;
 use tempfile::TempDir;
-
-use super::published_ports::Publisher;
 
 /// The images that ours takes the place of.
 const IMAGES: [&str; 3] = ["apache/kafka:", "confluentinc/cp-kafka:", "bitnami/kafka:"];
@@ -26,83 +23,70 @@ const USER: u8 = 254;
 pub(super) const OWN_ADDRESS: &str = "<address>";
 
 /// Containers that share a network and volumes.
-pub(crate) struct Deployment {
+pub(super) struct Deployment {
     name: String,
     storage: TempDir,
-    pub(crate) containers: Vec<Container>,
-    /// Commands that must succeed once all containers are ready, each with the name of the one that it runs in.
-    pub(crate) commands: Vec<(String, Vec<String>)>,
+    pub(super) containers: Vec<Container>,
     /// Whether new containers must find the records of the former ones.
-    pub(crate) keeps_records: bool,
+    pub(super) keeps_records: bool,
 }
 
 /// What a file says about a container.
 #[derive(Clone, Default)]
-pub(crate) struct Container {
-    pub(crate) name: String,
-    pub(crate) hostname: String,
+pub(super) struct Container {
+    pub(super) name: String,
+    pub(super) hostname: String,
     /// The names under which others reach it, the full one first.
-    pub(crate) addresses: Vec<String>,
-    pub(crate) variables: Vec<(String, String)>,
+    pub(super) addresses: Vec<String>,
+    pub(super) variables: Vec<(String, String)>,
     /// Empty for that of the image.
-    pub(crate) entrypoint: Vec<String>,
-    pub(crate) command: Vec<String>,
+    pub(super) entrypoint: Vec<String>,
+    pub(super) command: Vec<String>,
     /// As `USER:GROUP`.
-    pub(crate) user: String,
-    pub(crate) further_group: Option<u32>,
-    pub(crate) is_read_only: bool,
-    pub(crate) mounts: Vec<Mount>,
-    /// Each port on the user's machine, with the one of the container that it leads to.
-    pub(crate) ports: Vec<(u16, u16)>,
+    pub(super) user: String,
+    pub(super) further_group: Option<u32>,
+    pub(super) is_read_only: bool,
+    pub(super) mounts: Vec<Mount>,
     /// Whether it goes on running. Other containers must end with success.
-    pub(crate) is_node: bool,
+    pub(super) is_node: bool,
     /// Where the user reaches a broker without a login.
-    pub(crate) client_address: Option<String>,
+    pub(super) client_address: Option<String>,
     /// Commands that succeed once it is ready.
-    pub(crate) checks: Vec<Vec<String>>,
+    pub(super) checks: Vec<Vec<String>>,
     /// A command that makes it end.
-    pub(crate) stop: Option<Vec<String>>,
-    pub(crate) awaited: BTreeMap<String, Awaited>,
+    pub(super) stop: Option<Vec<String>>,
+    pub(super) awaited: BTreeMap<String, Awaited>,
 }
 
 #[derive(Clone)]
-pub(crate) struct Mount {
-    pub(crate) target: String,
-    pub(crate) source: Source,
-    pub(crate) is_read_only: bool,
+pub(super) struct Mount {
+    pub(super) target: String,
+    pub(super) source: Source,
+    pub(super) is_read_only: bool,
 }
 
 #[derive(Clone)]
-pub(crate) enum Source {
+pub(super) enum Source {
     /// A file or folder, as it is.
     Path(PathBuf),
-    /// A copy of a file in the checkout.
-    Copy(PathBuf),
-    /// A folder that begins as a copy of what it covers in the image.
-    Volume(PathBuf),
-    /// The same, but each container gets a new one.
+    /// A new folder for each container, which begins as a copy of what it covers in the image.
     AnonymousVolume,
-    Memory,
 }
 
 /// What a container waits for before it starts.
-#[derive(Clone, Copy, Deserialize, PartialEq, Eq)]
-pub(crate) enum Awaited {
-    #[serde(rename = "service_started")]
-    Start,
-    #[serde(rename = "service_healthy")]
+#[derive(Clone, Copy)]
+pub(super) enum Awaited {
     Health,
-    #[serde(rename = "service_completed_successfully")]
     Success,
 }
 
 /// Whether our image runs for the one that a file names.
-pub(crate) fn is_ours(image: &str) -> bool {
-    image == "dohle" || IMAGES.iter().any(|other| image.contains(other))
+pub(super) fn is_ours(image: &str) -> bool {
+    IMAGES.iter().any(|other| image.contains(other))
 }
 
 /// The files in a folder that end in `.yaml`. It is an error if there are none.
-pub(crate) fn yaml_files(folder: &Path) -> Result<BTreeSet<PathBuf>> {
+pub(super) fn yaml_files(folder: &Path) -> Result<BTreeSet<PathBuf>> {
     let mut files = fs::read_dir(folder)?
         .map(|entry| Ok(entry?.path()))
         .collect::<Result<BTreeSet<_>>>()?;
@@ -112,28 +96,25 @@ pub(crate) fn yaml_files(folder: &Path) -> Result<BTreeSet<PathBuf>> {
 }
 
 impl Deployment {
-    pub(crate) fn new(name: String) -> Result<Self> {
+    pub(super) fn new(name: String) -> Result<Self> {
         let storage = TempDir::with_prefix("dohle-test-")?;
         Ok(Self {
             name,
             storage,
             containers: Vec::new(),
-            commands: Vec::new(),
             keeps_records: false,
         })
     }
 
     /// The folder for its volumes.
-    pub(crate) fn storage(&self) -> &Path {
+    pub(super) fn storage(&self) -> &Path {
         self.storage.path()
     }
 
     /// Starts the containers, and sends and receives records. `default` is the command of the image.
     pub(super) fn check(&self, image: &Path, default: &[String]) -> Result<()> {
         let mut first = Run::start(self, image, default).with_context(|| self.name.clone())?;
-        let used = first
-            .run_commands()
-            .and_then(|()| first.use_brokers(Usage::WriteAndRead));
+        let used = first.use_brokers(Usage::WriteAndRead);
         used.and_then(|()| first.stop())
             .with_context(|| format!("{}\n{}", self.name, first.last_words()))?;
         drop(first);
@@ -201,27 +182,13 @@ impl Instance<'_> {
 
         for (number, mount) in mounts.values().enumerate() {
             let target = format!("{root}{}", mount.target);
-            let fill = |volume: &str| {
-                format!(
-                    "mkdir -p {target} $(dirname {volume})\n[ -e {volume} ] || cp --archive {target} {volume}\n"
-                )
-            };
-
-            let own = format!("{folder}/volumes/{number:064}/_data");
             let (preparation, source) = match &mount.source {
                 Source::Path(path) => (String::new(), path.display().to_string()),
-                Source::Copy(file) => (
-                    format!("cp {} {folder}/{number}\n", file.display()),
-                    format!("{folder}/{number}"),
-                ),
-                Source::Volume(volume) => (
-                    fill(&volume.display().to_string()),
-                    volume.display().to_string(),
-                ),
-                Source::AnonymousVolume => (fill(&own), own),
-                Source::Memory => {
-                    script += &format!("mkdir -p {target}\nmount -t tmpfs none {target}\n");
-                    continue;
+                Source::AnonymousVolume => {
+                    let volume = format!("{folder}/volumes/{number:064}/_data");
+                    let fill =
+                        format!("mkdir -p $(dirname {volume})\ncp --archive {target} {volume}\n");
+                    (fill, volume)
                 }
             };
 
@@ -310,7 +277,6 @@ impl Instance<'_> {
 
     fn wait_until(&mut self, awaited: Awaited) -> Result<()> {
         let waited = match awaited {
-            Awaited::Start => Ok(()),
             Awaited::Health => self.container.checks.iter().try_for_each(|check| {
                 wait_for(&check.join(" "), PATIENCE, || {
                     match self.process.as_mut().map(Running::is_running) {
@@ -443,19 +409,6 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    fn run_commands(&self) -> Result<()> {
-        self.deployment
-            .commands
-            .iter()
-            .try_for_each(|(name, words)| {
-                let instance = self
-                    .instances
-                    .get(name.as_str())
-                    .with_context(|| format!("there is no {name}"))?;
-                run_to_end(instance.command(words))
-            })
-    }
-
     /// Creates a topic with as many replicas as there are brokers, up to three, sends a record through each broker, and
     /// receives all.
     fn use_brokers(&self, usage: Usage) -> Result<()> {
@@ -466,17 +419,6 @@ impl<'a> Run<'a> {
             .filter_map(|container| container.client_address.clone())
             .collect();
 
-        let mut forwarded = Vec::new();
-        for Instance {
-            container, host, ..
-        } in self.instances.values()
-        {
-            for (published, target) in &container.ports {
-                forwarded.push((*published, format!("{}:{target}", host.address()).parse()?));
-            }
-        }
-
-        let _publisher = Publisher::start(&self.user, forwarded)?;
         let all = servers.iter().cloned().collect::<Vec<_>>().join(",");
         let brokers = wait_for("all brokers", PATIENCE, || {
             let found = self

@@ -1,0 +1,77 @@
+"""The Kafka modules of Testcontainers start the image, and their language's client commits a transaction there.
+
+The programs in `modules` print what a consumer with `read_committed` receives after an aborted and a committed
+transaction. `scripts/test-image` has built them, because nothing can be downloaded here.
+"""
+
+import os
+from pathlib import Path
+
+import pytest
+from confluent_kafka import Consumer, Producer
+from engine import PATIENCE_SECONDS, run
+from testcontainers.community.kafka import KafkaContainer
+
+
+@pytest.fixture(autouse=True)
+def tag(image: None) -> None:
+    """The modules for Python and Node.js read the tag as a version of Confluent's image."""
+    run("docker", "tag", "dohle", "dohle:8.0.0")
+
+
+def built(language: str) -> Path:
+    return Path(os.environ[f"DOHLE_MODULE_{language.upper()}"])
+
+
+@pytest.mark.parametrize("original", ["apache/kafka", "confluentinc/cp-kafka"])
+def test_java(original: str) -> None:
+    classes = f"{built('java')}:{built('java')}/*"
+    assert run("java", "-XX:TieredStopAtLevel=1", "-cp", classes, "Transact", original) == "committed\n"
+
+
+def test_go() -> None:
+    assert run(built("go") / "transact") == "committed\n"
+
+
+def test_node_with_the_remedy_for_podman() -> None:
+    assert run("node", built("node") / "transact.mjs", "dohle:8.0.0", "--publish-all") == "committed\n"
+
+
+def test_node_as_it_is_where_no_other_ports_are_listed() -> None:
+    """Docker lists only the published ports, as Podman 4.3 does for an image that exposes none."""
+    build = "grep -v ^EXPOSE Containerfile | docker build --tag hidden:7.3.0 --tag hidden:8.0.0 --file - ."
+    run("sh", "-c", build, folder=Path(os.environ["DOHLE_PACKAGES"]) / "container")
+
+    # With the earlier tag, the module starts a ZooKeeper in the container.
+    for image in ["hidden:7.3.0", "hidden:8.0.0"]:
+        assert run("node", built("node") / "transact.mjs", image) == "committed\n"
+
+
+@pytest.mark.parametrize("with_kraft", [False, True])
+def test_python(with_kraft: bool) -> None:
+    container = KafkaContainer("dohle:8.0.0")
+    if with_kraft:
+        container = container.with_kraft()
+
+    with container as kafka:
+        server = {"bootstrap.servers": kafka.get_bootstrap_server()}
+        producer = Producer({**server, "transactional.id": "shop"})
+        producer.init_transactions(PATIENCE_SECONDS)
+
+        producer.begin_transaction()
+        producer.produce("orders", b"aborted")
+        producer.flush(PATIENCE_SECONDS)
+        producer.abort_transaction(PATIENCE_SECONDS)
+
+        producer.begin_transaction()
+        producer.produce("orders", b"committed")
+        producer.commit_transaction(PATIENCE_SECONDS)
+
+        group = {"group.id": "billing", "auto.offset.reset": "earliest", "isolation.level": "read_committed"}
+        consumer = Consumer({**server, **group})
+        consumer.subscribe(["orders"])
+        first = consumer.poll(PATIENCE_SECONDS)
+        consumer.close()
+
+    assert first is not None
+    assert first.value() == b"committed"
