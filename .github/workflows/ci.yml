@@ -1,4 +1,5 @@
-# Runs the checks for every change, and builds the packages for a tag. Both run in Debian 12, whose glibc the packages are for.
+# Runs the checks for every change. For a tag, it then builds the packages, and publishes them and the image. Checks and builds run in
+# Debian 12, whose glibc the packages are for.
 name: CI
 
 on:
@@ -8,8 +9,7 @@ on:
   pull_request:
   workflow_dispatch:
 
-permissions:
-  contents: read
+permissions: {}
 
 concurrency:
   group: ${{ github.ref }}
@@ -18,12 +18,15 @@ concurrency:
 jobs:
   checks:
     runs-on: ubuntu-24.04
-    timeout-minutes: 150
+    timeout-minutes: 240
+    permissions:
+      contents: read
     container:
       image: rust:1.95-bookworm
       # The tests create namespaces and loop devices, and leave orphans.
       options: --privileged --init --ulimit nofile=1048576
-      volumes: ["/dev:/dev", "/usr/local/lib/android:/unused"]
+      # Podman cannot keep its images on the overlay that is this container's root.
+      volumes: ["/dev:/dev", "/usr/local/lib/android:/unused", "/tmp"]
     steps:
       - name: Make room for the build
         run: find /unused -mindepth 1 -delete
@@ -50,13 +53,16 @@ jobs:
         with:
           init-shell: none
           generate-run-shell: false
-      - run: .ci/run
+      - name: Run the checks, and for a tag also those that take turns
+        run: .ci/run ${{ github.ref_type == 'tag' && 'all' || '' }}
 
   # Nobody has seen this job run, so its failure does not fail the workflow yet.
   macos:
     runs-on: macos-15
     timeout-minutes: 90
     continue-on-error: true
+    permissions:
+      contents: read
     steps:
       - uses: actions/checkout@v5
         with:
@@ -85,6 +91,8 @@ jobs:
           - { architecture: aarch64, runner: ubuntu-24.04-arm }
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 150
+    permissions:
+      contents: read
     env:
       ARCHITECTURE: ${{ matrix.architecture }}
     steps:
@@ -104,13 +112,14 @@ jobs:
           docker run --rm --privileged --init --env CI --env ARCHITECTURE --volume "$PWD:/dohle" --workdir /dohle rust:1.95-bookworm sh -ec '
               git config --global --add safe.directory /dohle
               apt-get update -qq
-              apt-get install -y -qq --no-install-recommends iproute2 net-tools openjdk-17-jdk-headless procps zstd
+              apt-get install -y -qq --no-install-recommends iproute2 maven net-tools openjdk-17-jdk-headless procps zstd
               make advisories package test-package ARCH="$ARCHITECTURE"'
           sudo chown "$(id -u)" target/package target/package/SHA256SUMS
       - name: Build and try the image
         working-directory: target/package
         run: |
-          docker build --tag "dohle:$VERSION" --file container/Containerfile container
+          docker build --tag "dohle:$VERSION" --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" \
+              --file container/Containerfile container
           docker run --detach --name broker "dohle:$VERSION"
           docker exec broker kafka-topics --bootstrap-server localhost:9092 --create --topic orders
           image=dohle-$VERSION-image-$ARCHITECTURE.tar.gz
@@ -124,3 +133,68 @@ jobs:
             target/package/dohle*
             target/package/SHA256SUMS
           if-no-files-found: error
+
+  # The two jobs that may write check nothing out, so no code of the project or of its dependencies sees their tokens.
+  image:
+    if: github.event_name == 'push' && github.ref_type == 'tag'
+    needs: packages
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    permissions:
+      packages: write
+    steps:
+      - uses: actions/download-artifact@v6
+        with:
+          pattern: dohle-*
+      - name: Push one image for both processors
+        env:
+          REGISTRY: ghcr.io
+          TOKEN: ${{ github.token }}
+        run: |
+          version=${GITHUB_REF_NAME#v}
+          image=$REGISTRY/${GITHUB_REPOSITORY,,}
+          docker login "$REGISTRY" --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
+
+          for architecture in x86_64 aarch64; do
+              docker load --input "dohle-$architecture/dohle-$version-image-$architecture.tar.gz"
+              docker tag "dohle:$version" "$image:$version-$architecture"
+              docker push "$image:$version-$architecture"
+          done
+
+          tags=(--tag "$image:$version")
+          [[ $version == *-* ]] || tags+=(--tag "$image:latest")
+          docker buildx imagetools create "${tags[@]}" "$image:$version-x86_64" "$image:$version-aarch64"
+        shell: bash
+
+  release:
+    needs: image
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v6
+        with:
+          pattern: dohle-*
+      - name: Collect the packages and their checksums
+        run: |
+          mkdir release
+          cp dohle-x86_64/dohle* release
+          cp dohle-aarch64/dohle* release
+          # A file that both processors have built passes only if they agree.
+          sort dohle-*/SHA256SUMS | uniq | sort --key 2 >release/SHA256SUMS
+          cd release
+          sha256sum --check --strict SHA256SUMS
+        shell: bash
+      - name: Publish the release
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: |
+          version=${GITHUB_REF_NAME#v}
+          changelog=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/CHANGELOG.md
+          notes="[The changelog]($changelog) says what is new. The image is ghcr.io/${GITHUB_REPOSITORY,,}:$version."
+
+          options=(--repo "$GITHUB_REPOSITORY" --verify-tag --title "Dohle $version" --notes "$notes")
+          [[ $version != *-* ]] || options+=(--prerelease)
+          gh release create "$GITHUB_REF_NAME" "${options[@]}" release/*
+        shell: bash
