@@ -16,7 +16,7 @@ use dohle_integration_tests::process::run_to_end;
 const CHECKS_AT_ONCE: usize = 4;
 
 /// Runs all manifests with the image that has this build context.
-pub(crate) fn all_ways_lead_to_a_broker(context: &Path) -> Result<()> {
+pub(crate) fn manifests_lead_to_brokers(context: &Path) -> Result<()> {
     let file = fs::read_to_string(context.join("Containerfile"))?;
     let command = file.split_once("\nCMD ").context("no command")?.1;
     let command: Vec<String> = serde_json::from_str(command.trim())?;

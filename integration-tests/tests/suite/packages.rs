@@ -55,7 +55,7 @@ fn install_and_serve() -> Result<()> {
     static_cpp_library_needs_no_later_glibc(&folder.path().join("libraries"))
         .context("the C++ library")?;
     tarball_runs(&find(&packages, ".tar.gz")?, folder.path()).context("the tarball")?;
-    containers::all_ways_lead_to_a_broker(&packages.join("container")).context("the container")?;
+    containers::manifests_lead_to_brokers(&packages.join("container")).context("the container")?;
 
     let debian_package = find(&packages, ".deb")?;
     debian_package_runs(&debian_package).context("the Debian package")?;
@@ -220,7 +220,7 @@ fn ports() -> (u16, Vec<String>) {
 }
 
 /// Checks that a broker takes and returns records, and stops it.
-pub(crate) fn use_broker(server: &mut Running, port: u16) -> Result<()> {
+fn use_broker(server: &mut Running, port: u16) -> Result<()> {
     wait_until_listening(server, port)?;
 
     let observer = Observer::new(&format!("localhost:{port}"))?;
