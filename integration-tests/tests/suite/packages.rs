@@ -220,7 +220,7 @@ fn ports() -> (u16, Vec<String>) {
 }
 
 /// Checks that a broker takes and returns records, and stops it.
-fn use_broker(server: &mut Running, port: u16) -> Result<()> {
+pub(crate) fn use_broker(server: &mut Running, port: u16) -> Result<()> {
     wait_until_listening(server, port)?;
 
     let observer = Observer::new(&format!("localhost:{port}"))?;
