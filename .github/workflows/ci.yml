@@ -156,7 +156,7 @@ jobs:
           docker login "$REGISTRY" --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
 
           for architecture in x86_64 aarch64; do
-              docker load --input "dohle-$architecture/dohle-$version-image-$architecture.tar.gz"
+              zcat "dohle-$architecture/dohle-$version-image-$architecture.tar.gz" | docker load
               docker tag "dohle:$version" "$image:$version-$architecture"
               docker push "$image:$version-$architecture"
           done
