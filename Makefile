@@ -115,7 +115,7 @@ quick: prerequisites ## Building: Build the broker of `make run` without startin
 run: quick ## Every day: Start a broker on localhost:9092 with its data in ./data
 	exec "$(DOHLE)" server $(ARGS)
 
-package: build ## Building: Build a Debian package, a tarball, a wheel, an npm package and the context of a container image (ARCH=aarch64 for ARM)
+package: build ## Building: Build a Debian package, a tarball, the packages for tests and the context of a container image (ARCH=aarch64 for ARM)
 	@scripts/package "$(DIST)" "$(PACKAGES)"
 
 .PHONY: test-package
