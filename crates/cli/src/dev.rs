@@ -220,6 +220,9 @@ fn start_registry(overrides: &Settings, layout: &Layout) -> anyhow::Result<Optio
         Some(_) => dohle_schema_registry::Settings::read(&property)?,
         None => dohle_schema_registry::Settings::read(&property)?.on_any_port(),
     };
+
+    // A serializer may outlive any number of resets, and goes on writing the id that it has cached.
+    let settings = settings.keeping_all_ids();
     Ok(Some(Registry::start(settings, layout.internal_client())?))
 }
 

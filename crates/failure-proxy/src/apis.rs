@@ -28,7 +28,6 @@ const OF_COORDINATOR: &[ErrorCode] = &[
 /// The errors of every API that the leader of a partition serves.
 const OF_LEADER: &[ErrorCode] = &[
     ErrorCode::KafkaStorageError,
-    ErrorCode::LeaderNotAvailable,
     ErrorCode::NotLeaderOrFollower,
     ErrorCode::TopicAuthorizationFailed,
     ErrorCode::UnknownTopicOrPartition,

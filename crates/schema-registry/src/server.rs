@@ -100,8 +100,12 @@ impl Registry {
         let topic = settings.topic.clone();
         let thread =
             ServerThread::start("dohle-registry", listener, async move |listener, stop| {
-                let topic =
-                    Topic::new(cluster.clone(), settings.topic, settings.replication_factor);
+                let topic = Topic::new(
+                    cluster.clone(),
+                    settings.topic,
+                    settings.replication_factor,
+                    settings.former_states_max,
+                );
                 let service = Service::new(
                     topic,
                     Access::new(properties, cluster, has_logins, anonymous),

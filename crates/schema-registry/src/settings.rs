@@ -12,6 +12,8 @@ use crate::topic::guard_name;
 pub const DEFAULT_LISTENER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8081);
 const DEFAULT_TOPIC: &str = "_schemas";
 const DEFAULT_REPLICATION_FACTOR: i16 = 3;
+/// Each failed attempt at a restore is a further loss, and each state takes the memory of all its schemas.
+const FORMER_STATES_MAX: usize = 8;
 
 /// A property has a value that cannot be used. The message contains no secret.
 #[derive(Debug, thiserror::Error)]
@@ -51,6 +53,8 @@ pub struct Settings {
     pub(crate) client_tls: Result<Option<ClientTls>, String>,
     pub(crate) topic: String,
     pub(crate) replication_factor: i16,
+    /// The number of losses of the topic whose former ids are still served.
+    pub(crate) former_states_max: usize,
     /// What callers without credentials may do. `None` leaves it to the way in which the registry connects.
     pub(crate) anonymous: Option<Anonymous>,
 }
@@ -113,8 +117,18 @@ impl Settings {
             client_tls: own_client_tls(&text),
             topic,
             replication_factor,
+            former_states_max: FORMER_STATES_MAX,
             anonymous,
         })
+    }
+
+    /// Serves each id for as long as the registry runs, however often its topic is deleted.
+    #[must_use]
+    pub fn keeping_all_ids(self) -> Self {
+        Self {
+            former_states_max: usize::MAX,
+            ..self
+        }
     }
 
     /// Lets a free port replace a busy one.

@@ -67,6 +67,8 @@ pub(crate) struct Topic {
     cluster: Cluster,
     name: String,
     replication_factor: i16,
+    /// The number of losses whose former states are served, at least 1.
+    former_states_max: usize,
     /// Only the follower changes these two, except that a writer notes the guard topic in the state.
     contents: RefCell<Contents>,
     progress: watch::Sender<Progress>,
@@ -82,11 +84,17 @@ pub(crate) struct Topic {
 }
 
 impl Topic {
-    pub(crate) fn new(cluster: Cluster, name: String, replication_factor: i16) -> Self {
+    pub(crate) fn new(
+        cluster: Cluster,
+        name: String,
+        replication_factor: i16,
+        former_states_max: usize,
+    ) -> Self {
         Self {
             cluster,
             name,
             replication_factor,
+            former_states_max,
             contents: RefCell::default(),
             progress: watch::Sender::default(),
             cluster_id: RefCell::default(),

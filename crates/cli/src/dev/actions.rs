@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow};
+use anyhow::{Context, anyhow, ensure};
 use dohle_client::admin::NewTopic;
 use dohle_failure_proxy::{Effect, Proxy, Rule, Scope, api_named, error_named};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use super::cluster::DevCluster;
+use super::layout::is_super_user;
 use super::options::{ControlAction, ScopeOptions};
 use super::readiness::{Probe, START_MAX};
 
@@ -85,6 +86,12 @@ impl<'a> Actions<'a> {
 
     /// Also starts the nodes that an earlier test has left down or frozen.
     async fn reset(&self) -> anyhow::Result<()> {
+        let (config, _) = self.cluster.config(1)?;
+        ensure!(
+            is_super_user(&config),
+            "with an authorizer, a reset needs User:ANONYMOUS in super.users, because an ACL could hide a topic from it"
+        );
+
         let reset = async {
             let _turn = self.reset_turn.lock().await;
 

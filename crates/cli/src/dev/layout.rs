@@ -192,10 +192,10 @@ pub(super) fn read_overrides(overrides: &[String]) -> anyhow::Result<Settings> {
 
 /// Refuses an authorizer that would keep out the nodes and `dohle dev` itself, so that the cluster never gets ready.
 pub(super) fn check_access(config: &ServerConfig) -> anyhow::Result<()> {
-    let is_anonymous = |(kind, name): &(String, String)| kind == "User" && name == "ANONYMOUS";
-    let is_open = config.authorizer().is_none_or(|authorizer| {
-        authorizer.allow_everyone_if_no_acl_found || authorizer.super_users.iter().any(is_anonymous)
-    });
+    let is_open = is_super_user(config)
+        || config
+            .authorizer()
+            .is_some_and(|it| it.allow_everyone_if_no_acl_found);
     ensure!(
         is_open,
         "--override: the nodes of dohle dev, and clients without --user, are User:ANONYMOUS, whom this authorizer keeps \
@@ -203,6 +203,14 @@ pub(super) fn check_access(config: &ServerConfig) -> anyhow::Result<()> {
     );
 
     Ok(())
+}
+
+/// Whether `dohle dev` sees every topic, whatever the ACLs say.
+pub(super) fn is_super_user(config: &ServerConfig) -> bool {
+    let is_anonymous = |(kind, name): &(String, String)| kind == "User" && name == "ANONYMOUS";
+    config
+        .authorizer()
+        .is_none_or(|authorizer| authorizer.super_users.iter().any(is_anonymous))
 }
 
 /// The configuration that a node reads from `properties`, and warnings about settings without effect.

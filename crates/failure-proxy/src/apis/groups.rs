@@ -136,7 +136,11 @@ impl Failable for SyncGroupRequest {
 impl Failable for HeartbeatRequest {
     const ABILITIES: Abilities = Abilities {
         errors: [
-            OF_COORDINATOR,
+            // A coordinator that is loading lets a heartbeat succeed.
+            &[
+                ErrorCode::CoordinatorNotAvailable,
+                ErrorCode::NotCoordinator,
+            ],
             &[
                 ErrorCode::FencedInstanceId,
                 ErrorCode::GroupAuthorizationFailed,

@@ -34,6 +34,7 @@ impl Failable for ListOffsetsRequest {
             OF_LEADER,
             &[
                 ErrorCode::FencedLeaderEpoch,
+                ErrorCode::LeaderNotAvailable,
                 ErrorCode::OffsetNotAvailable,
                 ErrorCode::ReplicaNotAvailable,
                 ErrorCode::RequestTimedOut,

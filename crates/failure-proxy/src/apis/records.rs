@@ -32,6 +32,7 @@ impl Failable for ProduceRequest {
                 ErrorCode::InvalidTimestamp,
                 ErrorCode::InvalidTopicException,
                 ErrorCode::InvalidTxnState,
+                ErrorCode::LeaderNotAvailable,
                 ErrorCode::MessageTooLarge,
                 ErrorCode::NetworkException,
                 ErrorCode::NotEnoughReplicas,

@@ -26,8 +26,6 @@ const FETCH_GAP_MS_MAX: i64 = 60_000;
 const FETCH_BYTES: usize = 1024 * 1024;
 /// The number of latest commits among which a writer looks for its own transaction.
 const COMMITS_KEPT: usize = 10_000;
-/// The number of losses whose former states are served. Each failed attempt at a restore is a further loss.
-const FORMER_STATES_KEPT: usize = 8;
 
 /// A place in the topic.
 #[derive(Clone, Copy, Debug)]
@@ -171,7 +169,7 @@ impl Topic {
         );
 
         let state = self.state().successor(0);
-        let former = self.contents.take().into_former();
+        let former = self.contents.take().into_former(self.former_states_max);
         self.contents.replace(Contents {
             state,
             former,
@@ -246,7 +244,7 @@ impl Topic {
 
         Troubles::of(&before.state).report_new(&contents.state);
         contents.former = if has_lost_start || has_lost_end {
-            before.into_former()
+            before.into_former(self.former_states_max)
         } else {
             before.former
         };
@@ -346,9 +344,9 @@ async fn is_unchanged(reader: &mut TopicReader, cursor: Cursor) -> Result<bool, 
 
 impl Contents {
     /// The former states after a further loss.
-    fn into_former(mut self) -> Vec<State> {
+    fn into_former(mut self, count_max: usize) -> Vec<State> {
         if self.state.contexts().next().is_some() {
-            self.former.truncate(FORMER_STATES_KEPT - 1);
+            self.former.truncate(count_max - 1);
             self.former.insert(0, self.state);
         }
 
