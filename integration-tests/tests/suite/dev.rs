@@ -1,5 +1,9 @@
 //! `dohle dev`: what a test gets from it, and that nothing outlives it.
 
+mod failures;
+mod listeners;
+mod reset;
+
 use std::fs;
 use std::net::TcpListener;
 use std::path::Path;
@@ -11,6 +15,7 @@ use dohle_integration_tests::observer::Observer;
 use dohle_integration_tests::process::{Finished, Running};
 use dohle_integration_tests::waiting::{PATIENCE, wait_for};
 use libtest_mimic::{Completion, Trial};
+use rdkafka::ClientConfig;
 use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -45,7 +50,13 @@ pub(crate) fn trials() -> Vec<Trial> {
             test(TempDir::with_prefix("dohle-test-")?.path()).map(|()| Completion::Completed)
         })
     };
-    tests.map(trial).into()
+
+    let all = tests
+        .iter()
+        .chain(&failures::TESTS)
+        .chain(&listeners::TESTS)
+        .chain(&reset::TESTS);
+    all.copied().map(trial).collect()
 }
 
 /// A shell with the command line `line`, in which `$0` is the binary.
@@ -102,12 +113,36 @@ impl Dev {
     }
 
     fn control(&self, action: &str, node: i32) -> Result<()> {
-        let finished = run(
+        self.act(&format!("{action} {node}")).map(drop)
+    }
+
+    /// Runs an action that has to succeed, and returns what it has printed.
+    fn act(&self, action: &str) -> Result<String> {
+        let finished = self.try_action(action)?;
+        ensure!(finished.status.success(), "{action}: {}", finished.text());
+        Ok(finished.output.concat())
+    }
+
+    fn try_action(&self, action: &str) -> Result<Finished> {
+        run(
             Path::new("/"),
-            &format!("{action} {node} --control {}", self.text("control")?),
-        )?;
-        ensure!(finished.status.success(), "{}", finished.text());
-        Ok(())
+            &format!("{action} --control {}", self.text("control")?),
+        )
+    }
+
+    /// The settings that the cluster gives out for librdkafka.
+    fn client_settings(&self) -> Result<ClientConfig> {
+        let given = self.addresses["client_settings"]["librdkafka"].as_object();
+
+        let mut settings = ClientConfig::new();
+        for (name, value) in given.context("no client settings")? {
+            settings.set(name, value.as_str().context("a setting is no string")?);
+        }
+
+        settings
+            .set("reconnect.backoff.ms", "10")
+            .set("retry.backoff.ms", "10");
+        Ok(settings)
     }
 
     fn stop(self) -> Result<Finished> {
@@ -365,6 +400,14 @@ fn mistakes_are_named(folder: &Path) -> Result<()> {
             "super.users",
         ),
         ("true", "put '--' before a command"),
+        ("--user alice", "NAME:PASSWORD"),
+        ("--user a:b --user a:c", "named twice"),
+        ("--nodes 3 --advertise proxy:8666", "for each node"),
+        ("--override sasl.enabled.mechanisms=PLAIN", "see --user"),
+        (
+            "--tls --failures --override ssl.client.auth=required",
+            "no effect",
+        ),
     ] {
         let finished = run(folder, &format!("{arguments} -- echo started"))?;
         let is_refused = finished.status.code() == Some(1) && finished.output.is_empty();

@@ -2,7 +2,7 @@
 
 mod access;
 mod administration;
-mod api;
+pub(crate) mod api;
 mod exchange;
 mod faults;
 mod limits;

@@ -14,9 +14,9 @@ const NOT_PERMITTED: i64 = 42205;
 pub(super) const TIMED_OUT: i64 = 50002;
 
 #[derive(Debug)]
-pub(super) struct Answer {
+pub(crate) struct Answer {
     pub(super) status: u16,
-    pub(super) body: Value,
+    pub(crate) body: Value,
 }
 
 impl Answer {
@@ -45,8 +45,8 @@ impl Answer {
 
 /// A registry without TLS and logins.
 #[derive(Clone)]
-pub(super) struct Api {
-    pub(super) url: String,
+pub(crate) struct Api {
+    pub(crate) url: String,
 }
 
 impl Api {
@@ -73,7 +73,7 @@ impl Api {
     }
 
     /// Repeats a request while the registry asks for that, as it may on a busy machine.
-    pub(super) fn ask(&self, request: &str, body: &Value) -> Result<Answer> {
+    pub(crate) fn ask(&self, request: &str, body: &Value) -> Result<Answer> {
         wait_for(
             &format!("an answer to {request}"),
             PATIENCE,
