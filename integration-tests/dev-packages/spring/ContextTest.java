@@ -70,6 +70,15 @@ class ContextTest {
             assertNotSame(first, cluster);
             assertEquals(0, produce(kafka));
         }
+
+        @Nested
+        class Inner {
+            @Test
+            void sharesTheClusterOfItsOuterClass(DohleCluster cluster, @Autowired KafkaTemplate<String, String> kafka) throws Exception {
+                assertNotSame(first, cluster);
+                assertEquals(1, produce(kafka));
+            }
+        }
     }
 
     @Nested

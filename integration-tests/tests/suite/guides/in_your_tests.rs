@@ -130,7 +130,8 @@ fn with_junit_and_spring() -> Result<Completion> {
         mvn --batch-mode test -Dtest='ContextTest*'";
     let without_spring = "cd ..
         cp \"$TESTS\"/junit/*.java src/test/java
-        mvn --batch-mode test -Dtest='PackageTest*,BinaryTest'";
+        mvn --batch-mode test -Dtest='PackageTest*'";
+    let of_the_binary = "mvn --batch-mode test -Dtest=BinaryTest";
     let project = Project {
         downloaded: &downloaded,
         packages: &packages,
@@ -139,7 +140,7 @@ fn with_junit_and_spring() -> Result<Completion> {
         ),
     };
 
-    project.follow(&steps, &[with_spring, without_spring])
+    project.follow(&steps, &[with_spring, without_spring, of_the_binary])
 }
 
 /// The command that gives Maven a repository in the project, and makes its short runs faster. The jar then unpacks its

@@ -65,7 +65,7 @@ final class DevProcess {
         try {
             Future<String> output = inBackground(() -> textOf(command.getInputStream()));
             Future<String> reason = inBackground(() -> textOf(command.getErrorStream()));
-            if (await(command.onExit()).exitValue() != 0) {
+            if (await(inBackground(command::waitFor)) != 0) {
                 throw failure(await(reason));
             }
 
@@ -79,7 +79,20 @@ final class DevProcess {
     void stop() {
         // Process.destroy would also close the pipe with the last messages.
         process.toHandle().destroy();
-        process.onExit().join();
+
+        // Process.onExit needs the common pool, which the application under test may have filled.
+        boolean wasInterrupted = false;
+        while (process.isAlive()) {
+            try {
+                process.waitFor();
+            } catch (InterruptedException error) {
+                wasInterrupted = true;
+            }
+        }
+
+        if (wasInterrupted) {
+            Thread.currentThread().interrupt();
+        }
     }
 
     private static Process run(List<String> arguments) {
