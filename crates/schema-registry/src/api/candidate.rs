@@ -49,6 +49,15 @@ pub(super) fn is_empty(value: &Value) -> bool {
     }
 }
 
+/// Whether a Protobuf schema matches a version that has its nested messages elsewhere among the `map<>` fields and
+/// groups, so that their indexes in the descriptor differ.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Moves {
+    Match,
+    /// They match only in a version of a former registry, which may have stored all fields first.
+    Differ,
+}
+
 /// A schema that a caller wants to register, look up or test.
 pub(super) struct Candidate {
     /// The content, with the canonical text, or the normalized one. The metadata is that of the request.
@@ -64,6 +73,8 @@ pub(super) struct Candidate {
     pub(super) is_descriptor: bool,
     /// The reduced lookup text of a descriptor as it was sent, if its entries of maps were removed.
     unfolded: Option<String>,
+    /// Whether the entries of maps were removed, which also normalizes a schema.
+    is_folded: bool,
 }
 
 impl Candidate {
@@ -133,6 +144,7 @@ impl Candidate {
         let is_descriptor = matches!(&schema, Schema::Protobuf(model) if model.is_descriptor());
         let mut original_text = content.text.clone();
         let mut unfolded = None;
+        let mut is_folded = false;
 
         if let Schema::Protobuf(model) = &schema
             && !counts_entries(request, is_descriptor)?
@@ -141,6 +153,7 @@ impl Candidate {
             unfolded = is_descriptor.then(|| model.reduced_lookup_text());
             schema = dependencies.parse(&content.type_name, &folded, Strictness::Stored)?;
             original_text = folded;
+            is_folded = true;
         }
 
         let text = if is_normalized {
@@ -168,7 +181,31 @@ impl Candidate {
             is_normalized,
             is_descriptor,
             unfolded,
+            is_folded,
         })
+    }
+
+    /// Confluent's lookup finds a text wherever its messages stand, and Java looks up what it has printed anew. But a
+    /// producer that counts in a descriptor would write indexes that mean other messages.
+    pub(super) fn moves_in_lookup(&self, request: &ApiRequest) -> Moves {
+        if self.is_descriptor && !request.is_from_javascript {
+            Moves::Differ
+        } else {
+            Moves::Match
+        }
+    }
+
+    /// A move makes a new version, unless the sender's printer may have made it. That would replace the order of the
+    /// sender's own file by an ambiguous one.
+    pub(super) fn moves_in_registration(&self, request: &ApiRequest) -> Moves {
+        let is_ambiguous =
+            matches!(&self.schema, Schema::Protobuf(model) if model.has_ambiguous_index());
+
+        if is_ambiguous && request.prints_fields_first {
+            Moves::Match
+        } else {
+            Moves::Differ
+        }
     }
 
     /// Refuses the schema unless it keeps all rules, and refers only to live versions.
@@ -210,6 +247,7 @@ impl Candidate {
         state: &'a State,
         subject: &Subject,
         filter: Filter,
+        moves: Moves,
     ) -> Option<Entry<'a>> {
         let has_same_text = |entry: &Entry<'_>| {
             let stored = &entry.version.schema.content;
@@ -217,17 +255,21 @@ impl Candidate {
                 && (stored.text == self.content.text || stored.text == self.original_text)
         };
 
-        let form = if self.is_normalized {
+        let form = if self.is_normalized || self.is_folded {
             LookupForm::Normalized
         } else {
             LookupForm::Whole
         };
-        let with_text = |text: String| self.find_by_text(state, subject, filter, form, &text);
+        let with_text = |text: String| {
+            let equal = self.with_text(state, subject, filter, form, &text);
+            self.choose(state, equal, form, moves)
+        };
 
         self.related(state, subject, filter)
             .find(has_same_text)
             .or_else(|| with_text(self.schema.lookup_text()))
             .or_else(|| with_text(self.sorted(state, subject)?.lookup_text()))
+            .or_else(|| self.find_as_import(state, subject, filter))
     }
 
     /// The version that only Confluent's registry would take for this schema, because it changes descriptors.
@@ -236,23 +278,84 @@ impl Candidate {
         state: &'a State,
         subject: &Subject,
         filter: Filter,
+        moves: Moves,
     ) -> Option<Entry<'a>> {
-        let with_text =
-            |text: &str| self.find_by_text(state, subject, filter, LookupForm::Reduced, text);
+        let with_text = |text: &str| {
+            let equal = self.with_text(state, subject, filter, LookupForm::Reduced, text);
+            self.choose(state, equal, LookupForm::Reduced, moves)
+        };
+
         with_text(&self.reduced_text()?).or_else(|| with_text(self.unfolded.as_ref()?))
     }
 
-    fn find_by_text<'a>(
+    /// The version that a serializer means if it sends a file that its own one imports. It does so in the subject that
+    /// is named after the file, and only to refer to the version. No record has these indexes, so they do not count.
+    fn find_as_import<'a>(
+        &self,
+        state: &'a State,
+        subject: &Subject,
+        filter: Filter,
+    ) -> Option<Entry<'a>> {
+        let Schema::Protobuf(model) = &self.schema else {
+            return None;
+        };
+        if !subject.name().ends_with(".proto") {
+            return None;
+        }
+
+        let text = match model.folded_text() {
+            Some(folded) => self.parse(state, subject, &folded)?.lookup_text(),
+            None if self.is_descriptor => self.schema.lookup_text(),
+            None => return None,
+        };
+
+        self.with_text(state, subject, filter, LookupForm::Whole, &text)
+            .find(|entry| state.referrers(*entry).next().is_some())
+    }
+
+    /// Among versions with the same lookup text, the first with the same indexes, or else the first whose move matches.
+    fn choose<'a>(
+        &self,
+        state: &'a State,
+        equal: impl Iterator<Item = Entry<'a>>,
+        form: LookupForm,
+        moves: Moves,
+    ) -> Option<Entry<'a>> {
+        let mut moved = None;
+        for entry in equal {
+            if self.has_indexes_of(state, entry, form) {
+                return Some(entry);
+            }
+
+            if moves == Moves::Match || state.is_inherited(entry.version) {
+                moved.get_or_insert(entry);
+            }
+        }
+
+        moved
+    }
+
+    fn has_indexes_of(&self, state: &State, entry: Entry<'_>, form: LookupForm) -> bool {
+        let Schema::Protobuf(own) = &self.schema else {
+            return true;
+        };
+
+        let stored = parse_in_form(state, entry, form);
+        matches!(stored, Some(Schema::Protobuf(stored)) if own.has_indexes_of(&stored))
+    }
+
+    /// The related versions with a lookup text, the newest first.
+    fn with_text<'a>(
         &self,
         state: &'a State,
         subject: &Subject,
         filter: Filter,
         form: LookupForm,
         text: &str,
-    ) -> Option<Entry<'a>> {
+    ) -> impl Iterator<Item = Entry<'a>> {
         let own = Some(digest(text.as_bytes()));
         self.related(state, subject, filter)
-            .find(|entry| lookup_digest(state, *entry, form) == own)
+            .filter(move |entry| lookup_digest(state, *entry, form) == own)
     }
 
     /// The versions that agree in all but the text, the newest first.
@@ -278,9 +381,14 @@ impl Candidate {
     /// A JSON Schema as Karapace stores it, whatever order its clients send.
     fn sorted(&self, state: &State, subject: &Subject) -> Option<Schema> {
         let text = matches!(self.schema, Schema::Json(_)).then(|| self.schema.normalized_text())?;
+        self.parse(state, subject, &text)
+    }
+
+    /// Parses another form of this schema.
+    fn parse(&self, state: &State, subject: &Subject, text: &str) -> Option<Schema> {
         Dependencies::of(state, subject, &self.content)
             .ok()?
-            .parse(&self.content.type_name, &text, Strictness::Stored)
+            .parse(&self.content.type_name, text, Strictness::Stored)
             .ok()
     }
 
@@ -313,23 +421,25 @@ fn counts_entries(request: &ApiRequest, is_descriptor: bool) -> Result<bool, Api
 fn lookup_digest(state: &State, entry: Entry<'_>, form: LookupForm) -> Option<Digest> {
     let stored = &entry.version.schema;
     *stored.lookup_digests[form as usize].get_or_init(|| {
-        let mut schema = parse_stored(state, entry).ok()?;
-
-        if form == LookupForm::Normalized {
-            let dependencies = Dependencies::of(state, entry.subject, &stored.content).ok()?;
-            schema = dependencies
-                .parse(
-                    &stored.content.type_name,
-                    &schema.normalized_text(),
-                    Strictness::Stored,
-                )
-                .ok()?;
-        }
-
+        let schema = parse_in_form(state, entry, form)?;
         let text = match &schema {
             Schema::Protobuf(model) if form == LookupForm::Reduced => model.reduced_lookup_text(),
             _ => schema.lookup_text(),
         };
         Some(digest(text.as_bytes()))
     })
+}
+
+fn parse_in_form(state: &State, entry: Entry<'_>, form: LookupForm) -> Option<Schema> {
+    let schema = parse_stored(state, entry).ok()?;
+    if form != LookupForm::Normalized {
+        return Some(schema);
+    }
+
+    let content = &entry.version.schema.content;
+    let text = schema.normalized_text();
+    Dependencies::of(state, entry.subject, content)
+        .ok()?
+        .parse(&content.type_name, &text, Strictness::Stored)
+        .ok()
 }

@@ -21,9 +21,10 @@ pub(super) fn look_up(state: &State, request: &ApiRequest, subject: &Subject) ->
         reading::find(state, subject, "latest", filter)?;
 
         let candidate = Candidate::of(state, request, subject)?;
+        let moves = candidate.moves_in_lookup(request);
         candidate
-            .find(state, subject, filter)
-            .or_else(|| candidate.find_as_confluent(state, subject, filter))
+            .find(state, subject, filter, moves)
+            .or_else(|| candidate.find_as_confluent(state, subject, filter, moves))
             .ok_or_else(no_schema)
     })?;
 
@@ -38,15 +39,16 @@ pub(super) fn register(state: &State, request: &ApiRequest, subject: &Subject) -
     }
 
     let candidate = Candidate::of(state, request, subject)?;
+    let moves = candidate.moves_in_registration(request);
     let mode = modes::effective(state, subject);
 
     // The producers of a former registry keep their ids. Elsewhere, a new option must not be dropped in silence.
     let inherited = || {
-        let found = candidate.find_as_confluent(state, subject, Filter::Live)?;
+        let found = candidate.find_as_confluent(state, subject, Filter::Live, moves)?;
         (candidate.is_descriptor && state.is_inherited(found.version)).then_some(found)
     };
     let known = candidate
-        .find(state, subject, Filter::Live)
+        .find(state, subject, Filter::Live, moves)
         .or_else(inherited);
 
     if let Some(known) = known {

@@ -27,6 +27,8 @@ pub(crate) struct ApiRequest {
     pub(super) context: String,
     /// Whether the caller is Confluent's client for JavaScript.
     pub(super) is_from_javascript: bool,
+    /// Whether the caller is a client for Java or Go, which prints the fields of a message before its nested messages.
+    pub(super) prints_fields_first: bool,
     segments: Vec<String>,
     parameters: Vec<(String, String)>,
     body: Bytes,
@@ -66,22 +68,25 @@ impl ApiRequest {
             method,
             context,
             is_from_javascript: false,
+            prints_fields_first: false,
             segments,
             parameters,
             body,
         })
     }
 
-    /// Notes which client has sent the request. Early versions of that for JavaScript only name their HTTP library.
+    /// Notes which client has sent the request. Most only name their HTTP library, at least in early versions.
     pub(crate) fn sent_with(self, headers: &HeaderMap) -> Self {
-        let begins = |name: &str, start: &str| {
-            let value = headers.get(name);
-            value.is_some_and(|it| it.as_bytes().starts_with(start.as_bytes()))
+        let header = |name: &str| {
+            let value = headers.get(name).and_then(|it| it.to_str().ok());
+            value.unwrap_or_default()
         };
+        let client = header("confluent-client-version");
+        let agent = header("user-agent");
 
         Self {
-            is_from_javascript: begins("confluent-client-version", "javascript/")
-                || begins("user-agent", "axios/"),
+            is_from_javascript: client.starts_with("javascript/") || agent.starts_with("axios/"),
+            prints_fields_first: agent.contains("Java/") || agent.starts_with("Go-http-client/"),
             ..self
         }
     }

@@ -1,7 +1,7 @@
 //! Makes up a value that has the form of a schema.
 
 use super::decimal::Decimal;
-use super::model::{Bound, Combinator, Model, Node, NodeId, TRUE, Type};
+use super::model::{Bound, Combinator, Measure, Model, Node, NodeId, TRUE, Type};
 use crate::json::Json;
 
 /// Below this level, a value has only what its schema requires, so that a recursive schema has a finite sample.
@@ -17,7 +17,7 @@ pub(super) fn sample(model: &Model) -> Json {
         model,
         step_count: 0,
     };
-    sampler.value(model.root, 0)
+    sampler.value(model.root, 0, 0)
 }
 
 struct Sampler<'a> {
@@ -26,7 +26,8 @@ struct Sampler<'a> {
 }
 
 impl Sampler<'_> {
-    fn value(&mut self, id: NodeId, depth: usize) -> Json {
+    /// Each `variant` gives another value, as far as the schema has that many.
+    fn value(&mut self, id: NodeId, depth: usize, variant: usize) -> Json {
         self.step_count += 1;
 
         if depth > DEPTH_MAX || self.step_count > STEPS_MAX {
@@ -38,14 +39,15 @@ impl Sampler<'_> {
             .constant
             .iter()
             .chain(node.enumeration.iter().flatten())
-            .next();
+            .take(variant + 1)
+            .last();
         if let Some(key) = listed {
             return Json::parse(key).unwrap_or(Json::Null);
         }
 
-        let mut value = self.own_value(node, depth);
+        let mut value = self.own_value(node, depth, variant);
         for part in self.parts(node, depth) {
-            value = merged(value, self.value(part, depth + 1));
+            value = merged(value, self.value(part, depth + 1, variant));
         }
 
         value
@@ -71,10 +73,13 @@ impl Sampler<'_> {
         parts
     }
 
-    fn own_value(&mut self, node: &Node, depth: usize) -> Json {
+    fn own_value(&mut self, node: &Node, depth: usize, variant: usize) -> Json {
         let implied = match (&node.object, &node.array) {
             (Some(_), _) => Type::Object,
             (None, Some(_)) => Type::Array,
+            (None, None) if variant > 0 && node.links.is_empty() && node.combinators.is_empty() => {
+                Type::Integer
+            }
             (None, None) => Type::Null,
         };
         let wants_null = depth > OPTIONAL_DEPTH_MAX;
@@ -85,39 +90,54 @@ impl Sampler<'_> {
 
         match preferred.or(node.types.first()).copied().unwrap_or(implied) {
             Type::Null => Json::Null,
-            Type::Boolean => Json::Bool(false),
-            Type::Integer | Type::Number => number(node),
-            Type::String => Json::String("a".repeat(length(node, "minLength"))),
-            Type::Array => self.array(node, depth),
-            Type::Object => self.object(node, depth),
+            Type::Boolean => Json::Bool(variant > 0),
+            kind @ (Type::Integer | Type::Number) => number(node, kind, variant),
+            Type::String => string(node, variant),
+            Type::Array => self.array(node, depth, variant),
+            Type::Object => self.object(node, depth, variant),
         }
     }
 
-    fn array(&mut self, node: &Node, depth: usize) -> Json {
+    fn array(&mut self, node: &Node, depth: usize, variant: usize) -> Json {
         let rules = node.array_rules();
         let further = rules
             .additional_items
             .filter(|id| !self.model.node(*id).is_false);
         let shown = usize::from(further.is_some() && depth < OPTIONAL_DEPTH_MAX);
         let count = length(node, "minItems")
+            .unwrap_or(0)
             .max(rules.prefix_items.len())
-            .max(shown);
+            .max(shown)
+            .min(length(node, "maxItems").unwrap_or(usize::MAX));
 
         let prefix = rules.prefix_items.iter().copied();
         let items = prefix
             .chain(std::iter::repeat(further.unwrap_or(TRUE)))
             .take(count);
-        Json::Array(items.map(|id| self.value(id, depth + 1)).collect())
+        let values = items.enumerate().map(|(place, id)| {
+            let distinction = if rules.unique_items { place } else { 0 };
+            self.value(id, depth + 1, variant + distinction)
+        });
+
+        Json::Array(values.collect())
     }
 
-    fn object(&mut self, node: &Node, depth: usize) -> Json {
+    fn object(&mut self, node: &Node, depth: usize, variant: usize) -> Json {
         let rules = node.object_rules();
-        let mut members = Vec::new();
+        let further = rules.additional_properties.unwrap_or(TRUE);
+        let undeclared = rules
+            .required
+            .iter()
+            .filter(|name| !rules.properties.contains_key(*name))
+            .map(|name| (name, &further));
 
-        for (name, id) in &rules.properties {
+        let mut members = Vec::new();
+        for (name, id) in rules.properties.iter().chain(undeclared) {
             let is_shown = depth < OPTIONAL_DEPTH_MAX && !self.model.node(*id).is_false;
             if self.step_count < STEPS_MAX && (is_shown || rules.required.contains(name)) {
-                members.push((name.clone(), self.value(*id, depth + 1)));
+                // A member without rules stays null, because another subschema may have them.
+                let variant = if *id == TRUE { 0 } else { variant };
+                members.push((name.clone(), self.value(*id, depth + 1, variant)));
             }
         }
 
@@ -125,44 +145,73 @@ impl Sampler<'_> {
     }
 }
 
-fn bound<'a>(node: &'a Node, keyword: &str) -> Option<&'a Decimal> {
-    node.bounds.get(&Bound::named(keyword)?)
+fn length(node: &Node, keyword: &str) -> Option<usize> {
+    let limit = node.bounds.get(&Bound::named(keyword)?)?;
+    let length: usize = limit.to_string().parse().ok()?;
+    Some(length.min(LENGTH_MAX))
 }
 
-fn length(node: &Node, keyword: &str) -> usize {
-    let least = bound(node, keyword).and_then(|it| it.to_string().parse().ok());
-    least.unwrap_or(0).min(LENGTH_MAX)
-}
-
-/// Zero if the bounds allow it, and otherwise a number at or beside one of them.
-fn number(node: &Node) -> Json {
-    let limits = node
-        .bounds
-        .values()
-        .filter_map(|it| it.to_string().parse::<f64>().ok());
-    let beside = limits.flat_map(|limit| [limit, limit.floor() + 1.0, limit.ceil() - 1.0]);
-    let finite = beside.filter(|it| it.is_finite());
-
-    let is_allowed = |digits: &String| {
-        let number = Decimal::parse(digits);
-        node.bounds
-            .iter()
-            .all(|(bound, limit)| bound.allows(limit, &number))
+fn string(node: &Node, variant: usize) -> Json {
+    let width = length(node, "minLength").unwrap_or(0);
+    let end = if variant == 0 {
+        String::new()
+    } else {
+        variant.to_string()
     };
-    let mut candidates = std::iter::once(0.0).chain(finite).map(|it| it.to_string());
-    Json::Number(
-        candidates
-            .find(is_allowed)
-            .unwrap_or_else(|| "0".to_owned()),
-    )
+
+    Json::String(format!("{end:a>width$}"))
+}
+
+/// Zero if the schema allows it, and otherwise a number at or beside a bound. Each variant is one step further.
+fn number(node: &Node, kind: Type, variant: usize) -> Json {
+    let float = |number: &Decimal| number.to_string().parse::<f64>().ok();
+    let step = node.multiple_of.as_ref().and_then(float).unwrap_or(1.0);
+    let bounds = || {
+        let all = node.bounds.iter();
+        all.filter(|(bound, _)| bound.measure == Measure::Number)
+    };
+
+    // Fewer digits than a float has hide its errors, so that three times 0.1 is 0.3.
+    let rounded = |number: f64| Decimal::parse(&format!("{number:.14e}"));
+    let is_allowed = |number: &f64| {
+        let exact = rounded(*number);
+        let is_multiple = |divisor| exact.is_multiple_of(divisor) == Some(true);
+
+        number.is_finite()
+            && (kind == Type::Number || exact.is_integer())
+            && node.multiple_of.as_ref().is_none_or(is_multiple)
+            && bounds().all(|(bound, limit)| bound.allows(limit, &exact))
+    };
+
+    let limits: Vec<f64> = bounds().filter_map(|(_, limit)| float(limit)).collect();
+    let beside = limits.iter().flat_map(|limit| {
+        let above = ((limit / step).floor() + 1.0) * step;
+        let below = ((limit / step).ceil() - 1.0) * step;
+        [*limit, above, below]
+    });
+    let middle = limits.iter().sum::<f64>() / 2.0;
+    let mut candidates = std::iter::once(0.0).chain(beside).chain([middle]);
+    let first = candidates.find(is_allowed).unwrap_or(0.0);
+
+    let distance = variant as f64 * step;
+    let varied = [first + distance, first - distance]
+        .into_iter()
+        .find(is_allowed);
+    Json::Number(rounded(varied.unwrap_or(first)).to_string())
 }
 
 /// One value for two subschemas that both apply.
 fn merged(first: Json, second: Json) -> Json {
     match (first, second) {
-        (Json::Object(mut members), Json::Object(mut others)) => {
-            others.retain(|(name, _)| members.iter().all(|(known, _)| known != name));
-            members.extend(others);
+        (Json::Object(mut members), Json::Object(others)) => {
+            for (name, other) in others {
+                match members.iter_mut().find(|(known, _)| *known == name) {
+                    Some((_, member @ Json::Null)) => *member = other,
+                    Some(_) => {}
+                    None => members.push((name, other)),
+                }
+            }
+
             Json::Object(members)
         }
         (first, Json::Null) => first,

@@ -1,5 +1,7 @@
 //! Message indexes, by which a record says which message of its schema it is.
 
+use std::collections::BTreeMap;
+
 use super::model::{Message, OWN_FILE, Schema, Scope};
 use super::names::joined;
 
@@ -33,6 +35,25 @@ impl Schema {
     pub fn has_ambiguous_index(&self) -> bool {
         let mut own = self.messages.iter().filter(|it| it.file == OWN_FILE);
         own.any(|it| it.is_implicit && it.shifts_indexes)
+    }
+
+    /// Whether the descriptors of two schemas with the same [lookup text](crate::Schema::lookup_text) give each message
+    /// the same index. That text ignores where a `map<>` field or a group stands among the nested messages.
+    #[must_use]
+    pub fn has_indexes_of(&self, other: &Self) -> bool {
+        self.places() == other.places()
+    }
+
+    /// The place of each message among those of its scope in the descriptor. No record is the entry of a map.
+    fn places(&self) -> BTreeMap<&str, usize> {
+        let own = self.messages.iter().filter(|it| it.file == OWN_FILE);
+        let scopes = own.map(|it| &it.scope).chain([&self.files[OWN_FILE].scope]);
+
+        scopes
+            .flat_map(|scope| self.messages_in(scope).enumerate())
+            .filter(|(_, message)| !message.is_map_entry)
+            .map(|(place, message)| (message.full_name.as_str(), place))
+            .collect()
     }
 
     fn follow(&self, indexes: &[usize], counts: fn(&Message) -> bool) -> Option<&Message> {

@@ -6,6 +6,7 @@ mod compatibility;
 mod limits;
 mod parsing;
 mod properties;
+mod samples;
 mod validation;
 
 use dohle_schemas::json::Json;

@@ -10,6 +10,7 @@ use crate::api::{Answer, ApiRequest, decide};
 const WITH_MAP: &str = "syntax = 'proto3'; message M { map<bool, bool> a = 1; message Paid {} }";
 const WITH_ENTRY: &str = "syntax = 'proto3'; message M { repeated AEntry a = 1;
     message AEntry { option map_entry = true; bool key = 1; bool value = 2; } message Paid {} }";
+const MAP_LAST: &str = "syntax = 'proto3'; message M { message Paid {} map<bool, bool> a = 1; }";
 
 fn protobuf(text: &str) -> Value {
     json!({"schemaType": "PROTOBUF", "schema": text})
@@ -24,6 +25,39 @@ fn model(text: &str) -> dohle_schemas::protobuf::Schema {
 
 fn descriptor(text: &str) -> Value {
     protobuf(&model(text).serialized())
+}
+
+/// The answer to a POST with one header.
+fn answer_with(
+    registry: &Registry,
+    (name, value): (&str, &str),
+    path: &str,
+    body: &Value,
+) -> Value {
+    let headers = HeaderMap::from_iter([(name.parse().unwrap(), value.parse().unwrap())]);
+    let body = body.to_string().into();
+    let request = ApiRequest::new(Method::POST, &path.parse().unwrap(), body).unwrap();
+
+    let decision = decide(&registry.state, None, &request.sent_with(&headers)).unwrap();
+    match decision.answer {
+        Answer::Json(answer) => answer,
+        Answer::Text(text) => panic!("{text}"),
+    }
+}
+
+fn version_of(registry: &mut Registry, line: &str, body: &Value) -> Option<i64> {
+    registry.send(line, body).ok()?["version"].as_i64()
+}
+
+fn taken_over_with(text: &str) -> Registry {
+    let mut registry = Registry::default();
+    let key = json!({"keytype": "SCHEMA", "subject": "a", "version": 1, "magic": 1});
+    let value =
+        json!({"subject": "a", "version": 1, "id": 1, "schemaType": "PROTOBUF", "schema": text});
+    registry.append_foreign(&key.to_string(), Some(value));
+    registry.call("POST /dohle/take-over").unwrap();
+
+    registry
 }
 
 #[test]
@@ -69,22 +103,11 @@ fn javascript_sends_the_entries_of_maps_and_does_not_count_them() {
         .send("POST /subjects/a/versions", &descriptor(WITH_MAP))
         .unwrap();
 
-    for (name, value) in [
+    for header in [
         ("confluent-client-version", "javascript/1.10.1"),
         ("user-agent", "axios/1.7.3"),
     ] {
-        let headers = HeaderMap::from_iter([(name.parse().unwrap(), value.parse().unwrap())]);
-        let answer = |path: &str| {
-            let body = descriptor(WITH_MAP).to_string().into();
-            let request = ApiRequest::new(Method::POST, &path.parse().unwrap(), body).unwrap();
-            match decide(&registry.state, None, &request.sent_with(&headers))
-                .unwrap()
-                .answer
-            {
-                Answer::Json(answer) => answer,
-                Answer::Text(text) => panic!("{text}"),
-            }
-        };
+        let answer = |path: &str| answer_with(&registry, header, path, &descriptor(WITH_MAP));
 
         let registered = answer("/subjects/a/versions");
         let stored = model(registered["schema"].as_str().unwrap());
@@ -92,6 +115,121 @@ fn javascript_sends_the_entries_of_maps_and_does_not_count_them() {
 
         // Confluent's registry has stored the entries for this client, too.
         assert_eq!(answer("/subjects/a")["version"], 1);
+    }
+}
+
+#[test]
+fn moving_a_nested_message_makes_a_version() {
+    let group = "optional group G = 1 {}";
+    let group_first = format!("message M {{ {group} message Paid {{}} }}");
+    let group_last = format!("message M {{ message Paid {{}} {group} }}");
+
+    for (first, second) in [
+        (WITH_MAP, MAP_LAST),
+        (MAP_LAST, WITH_MAP),
+        (&group_first, &group_last),
+    ] {
+        for query in ["", "?normalize=true"] {
+            let mut registry = Registry::default();
+            let line = format!("POST /subjects/a/versions{query}");
+
+            for (text, version) in [(first, 1), (second, 2), (first, 1), (second, 2)] {
+                let found = version_of(&mut registry, &line, &protobuf(text));
+                assert_eq!(found, Some(version), "{text} {query}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_descriptor_finds_only_a_version_with_its_indexes() {
+    let mut registry = Registry::default();
+    for (line, body, version) in [
+        ("POST /subjects/a/versions", protobuf(WITH_MAP), Some(1)),
+        ("POST /subjects/a", descriptor(MAP_LAST), None),
+        ("POST /subjects/a", protobuf(MAP_LAST), Some(1)),
+        ("POST /subjects/a/versions", protobuf(MAP_LAST), Some(2)),
+        ("POST /subjects/a", descriptor(MAP_LAST), Some(2)),
+        ("POST /subjects/a/versions", descriptor(MAP_LAST), Some(2)),
+    ] {
+        let found = version_of(&mut registry, line, &body);
+        assert_eq!(found, version, "{line} {body}");
+    }
+}
+
+#[test]
+fn a_move_that_a_printer_has_made_is_no_change() {
+    let mut inherited = taken_over_with(WITH_MAP);
+    for line in ["POST /subjects/a", "POST /subjects/a/versions"] {
+        for body in [protobuf(MAP_LAST), descriptor(MAP_LAST)] {
+            let found = version_of(&mut inherited, line, &body);
+            assert_eq!(found, Some(1), "{line} {body}");
+        }
+    }
+
+    let mut registry = Registry::default();
+    for (line, text) in [
+        ("POST /subjects/last/versions", MAP_LAST),
+        ("POST /subjects/first/versions", WITH_MAP),
+    ] {
+        registry.send(line, &protobuf(text)).unwrap();
+    }
+
+    for agent in ["Java/21.0.5", "Go-http-client/1.1"] {
+        let register = |path, text| {
+            answer_with(&registry, ("user-agent", agent), path, &protobuf(text))["version"].clone()
+        };
+
+        assert_eq!(register("/subjects/last/versions", WITH_MAP), 1);
+        assert_eq!(register("/subjects/first/versions", MAP_LAST), 2);
+    }
+}
+
+#[test]
+fn javascript_finds_a_file_whose_maps_are_not_in_the_order_of_their_numbers() {
+    let file = "syntax = 'proto3'; message M { map<bool, bool> b = 2; message Paid {} map<bool, bool> a = 1; }";
+    let mut registry = Registry::default();
+    registry
+        .send("POST /subjects/a/versions", &protobuf(file))
+        .unwrap();
+
+    let header = ("user-agent", "axios/1.7.3");
+    let answer = answer_with(&registry, header, "/subjects/a/versions", &descriptor(file));
+    assert_eq!(answer["version"], 1);
+}
+
+#[test]
+fn the_indexes_of_an_import_do_not_count() {
+    let mut registry = Registry::default();
+    for subject in ["m.proto", "m-value", "unused.proto"] {
+        let line = format!("POST /subjects/{subject}/versions");
+        registry.send(&line, &protobuf(WITH_MAP)).unwrap();
+    }
+
+    for subject in ["m.proto", "m-value"] {
+        let importer = json!({
+            "schemaType": "PROTOBUF",
+            "schema": "syntax = 'proto3'; import 'm.proto'; message Ship { M m = 1; }",
+            "references": [{"name": "m.proto", "subject": subject, "version": 1}],
+        });
+        let line = format!("POST /subjects/importer-of-{subject}/versions");
+        registry.send(&line, &importer).unwrap();
+    }
+
+    for body in [
+        descriptor(WITH_MAP),
+        descriptor(MAP_LAST),
+        protobuf(WITH_ENTRY),
+    ] {
+        for (line, version) in [
+            ("POST /subjects/m.proto", Some(1)),
+            ("POST /subjects/m.proto/versions", Some(1)),
+            ("POST /subjects/m-value", None),
+            ("POST /subjects/unused.proto", None),
+        ] {
+            let found = version_of(&mut registry, line, &body);
+            assert_eq!(found, version, "{line} {body}");
+        }
     }
 }
 
@@ -105,13 +243,7 @@ fn custom_options_do_not_hide_a_schema() {
     };
     let [plain, marked] = ["", "[(personal) = true]"].map(file);
 
-    let mut registry = Registry::default();
-    let key = json!({"keytype": "SCHEMA", "subject": "a", "version": 1, "magic": 1});
-    let value =
-        json!({"subject": "a", "version": 1, "id": 1, "schemaType": "PROTOBUF", "schema": plain});
-    registry.append_foreign(&key.to_string(), Some(value));
-    registry.call("POST /dohle/take-over").unwrap();
-
+    let mut registry = taken_over_with(&plain);
     for (line, body, version) in [
         ("POST /subjects/a/versions", descriptor(&marked), 1),
         ("POST /subjects/a/versions", protobuf(&marked), 2),
