@@ -210,11 +210,17 @@ impl Partition {
         let mut log = self.lock_log();
         // The log's lock keeps this replica from leading or following another leader until `act` has finished.
         let followed_epoch = self.followed().map(|it| it.leader_epoch);
-        if followed_epoch != Some(leader_epoch) {
-            return Err(FollowingError::Overtaken);
+        let result = if followed_epoch == Some(leader_epoch) {
+            act(&mut log)
+        } else {
+            Err(FollowingError::Overtaken)
+        };
+
+        // A response may have asked for a flush even if its records are refused, as those of a former leader are.
+        if self.reader().unflushed_offset().is_some() {
+            self.flush_in_background();
         }
 
-        let result = act(&mut log);
         self.mark();
         if let Err(FollowingError::Append(FollowError::Storage(error))) = &result {
             self.fail(error);
@@ -295,7 +301,7 @@ impl Partition {
                 self.flushes
                     .end_writing(Some(start..self.reader().log_end_offset()));
             }
-            if log.take_rolled() || needs_flush || self.reader().unflushed_offset().is_some() {
+            if log.take_rolled() || needs_flush {
                 self.flush_in_background();
             }
 

@@ -34,7 +34,7 @@ pub(super) fn follow(partition: &Partition, leader_epoch: i32) {
     });
 }
 
-fn first_record(leader_epoch: i32, value: &str, bounds: LeaderBounds) -> FetchedRecords {
+pub(super) fn first_record(leader_epoch: i32, value: &str, bounds: LeaderBounds) -> FetchedRecords {
     let records = copied(0, leader_epoch, value);
     FetchedRecords {
         leader_epoch: LeaderEpoch(leader_epoch),
