@@ -536,12 +536,14 @@ impl ReplicaManager {
         }
     }
 
-    /// Proposes ISRs without the followers that have lagged for too long.
+    /// Proposes ISRs without the followers that have lagged for too long, and reports the leaders that have recovered.
     pub(crate) fn shrink_isrs(&self) {
         for partition in self.partitions() {
             if let Some(proposal) = partition.propose_shrinking(self.replica_lag_max) {
                 let topic_partition = partition.topic_partition();
                 tracing::info!(%topic_partition, isr = ?proposal.isr, "proposing an ISR without lagging followers");
+                self.isr_changes.propose(&partition, proposal);
+            } else if let Some(proposal) = partition.propose_recovered() {
                 self.isr_changes.propose(&partition, proposal);
             }
         }

@@ -293,6 +293,30 @@ fn sole_replica_with_a_waiver_needs_no_bucket_for_its_local_records_after_a_powe
 }
 
 #[test]
+fn sole_replica_that_has_crashed_once_needs_no_bucket_after_a_later_clean_stop() {
+    let layout = Layout {
+        properties: "replica.lag.time.max.ms=2000\n",
+        ..ONE
+    };
+
+    simulate_with_bucket(1, layout, async |site| {
+        create(site).await;
+        site.write(PARTITION, &VALUES[..4]).await;
+        wait_for_upload(site, 3).await;
+        site.kill(1);
+        site.start(1).await;
+        site.write(PARTITION, &["after the crash"]).await;
+
+        // The leader checks its ISR twice in this simulated time.
+        sleep(Duration::from_secs(2)).await;
+        site.objects().bucket.set_outage(true);
+        site.stop(1).await;
+        site.start(1).await;
+        site.write(PARTITION, &["after the stop"]).await;
+    });
+}
+
+#[test]
 fn sole_replica_gets_uploaded_records_back_that_it_lacks_after_a_crash() {
     simulate_with_unguarded_bucket(
         1,

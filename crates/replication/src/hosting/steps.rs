@@ -125,6 +125,8 @@ impl ReplicaManager {
                     min_insync_replicas: placement.config.min_insync_replicas,
                     now: Instant::now(),
                 });
+                let is_recovering = image.leader_recovery_state == LeaderRecoveryState::Recovering;
+                state.recovering_in = is_recovering.then_some(image.partition_epoch);
                 state.source = placement.source;
                 state.mirror = placement.mirror.clone();
                 partition.become_leader(state, election_of(partition, image));

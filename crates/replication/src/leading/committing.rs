@@ -174,6 +174,15 @@ impl Partition {
         proposal
     }
 
+    /// Returns the proposal that removes the mark of an unclean election, which makes each start wait for the bucket.
+    pub(crate) fn propose_recovered(&self) -> Option<IsrProposal> {
+        if !self.uses_bucket() {
+            return None;
+        }
+
+        self.leader_state_mut()?.propose_recovered()
+    }
+
     /// Applies a proposed ISR that the controller has accepted.
     pub(crate) fn on_isr_changed(
         &self,

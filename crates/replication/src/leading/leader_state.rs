@@ -217,6 +217,8 @@ pub struct LeaderState {
     /// The end of the log when this epoch began. A follower that has not reached it may lack records that were
     /// committed earlier.
     epoch_start: Offset,
+    /// The partition epoch in which the metadata has marked the partition as `RECOVERING`, if it has.
+    pub(crate) recovering_in: Option<PartitionEpoch>,
     pub(crate) source: RecordSource,
     /// The state of the mirror, or `None` unless the topic is or was mirrored.
     pub(crate) mirror: Option<Box<MirrorLeadership>>,
@@ -269,6 +271,7 @@ impl LeaderState {
                 .collect(),
             min_insync_replicas,
             epoch_start: Offset(0),
+            recovering_in: None,
             source: RecordSource::Producers,
             mirror: None,
         }
@@ -572,6 +575,14 @@ impl LeaderState {
         (isr.len() < self.isr.len()).then(|| self.propose(isr))
     }
 
+    /// Proposes the same ISR if the partition is still marked as `RECOVERING`. Every accepted proposal removes the mark,
+    /// but a leader without followers makes no other.
+    pub(crate) fn propose_recovered(&mut self) -> Option<IsrProposal> {
+        // In a later epoch the mark may be gone. A proposal that changes nothing would then stay pending.
+        let is_due = self.recovering_in == Some(self.partition_epoch) && self.proposed.is_none();
+        is_due.then(|| self.propose(self.isr.to_vec()))
+    }
+
     fn propose(&mut self, isr: Vec<BrokerId>) -> IsrProposal {
         let epoch_of = |id: &BrokerId| {
             self.follower(*id)
@@ -840,6 +851,20 @@ mod tests {
 
         leader.fetch(2, 10);
         assert_eq!(leader.expand(2, 10), Some(vec![1, 2]));
+    }
+
+    #[test]
+    fn leader_reports_once_that_it_has_recovered() {
+        let mut leader = Leader::new(&[1], &[1], 1);
+        assert_eq!(leader.state.propose_recovered(), None);
+
+        leader.state.recovering_in = Some(PartitionEpoch(0));
+        let proposal = leader.state.propose_recovered().unwrap();
+        assert_eq!(proposal.isr, [(BrokerId(1), None)]);
+        assert_eq!(leader.state.propose_recovered(), None);
+
+        leader.committed(1, &[1]);
+        assert_eq!(leader.state.propose_recovered(), None);
     }
 
     #[test]

@@ -150,13 +150,17 @@ impl Partition {
 
     /// Whether this replica has to learn from the bucket where the partition ends before it leads.
     fn must_ask_bucket(&self, election: Election) -> bool {
-        let uses_bucket = self.config().remote_storage_enable || self.may_have_backup();
         let situation = match election {
             Election::Clean => Situation::Elected,
             Election::Unclean => Situation::ElectedUncleanly,
         };
 
-        uses_bucket && conduct(self.completeness(), situation) != Conduct::GoesOn
+        self.uses_bucket() && conduct(self.completeness(), situation) != Conduct::GoesOn
+    }
+
+    /// Whether a bucket may have records of this partition.
+    pub(crate) fn uses_bucket(&self) -> bool {
+        self.config().remote_storage_enable || self.may_have_backup()
     }
 
     /// Prepares the log for a leader. Writes to the disk, so the role must not be locked: everything asks for it.
