@@ -286,7 +286,7 @@ pub(super) fn begins_with_corrupt_batch(records: &[u8]) -> bool {
 pub enum BatchObstacle {
     /// The bytes are messages in format 0 or 1, which end at this offset or later.
     OldFormat(Offset),
-    /// The leader epoch of the batch is not below the base epoch of the topic.
+    /// The leader epoch of the batch is not below the base epoch of the topic, or the source has not reached it.
     LateEpoch,
     /// The header is impossible, or its offsets are out of order.
     Malformed,
@@ -304,18 +304,18 @@ pub struct AcceptableBatches {
 }
 
 /// Finds the whole batches at the start of `records` that may follow a log that ends at `end`. The first batch may
-/// begin before `end`. The log verifies the checksums.
+/// begin before `end`, and their leader epochs are below `late_epoch`. The log verifies the checksums.
 #[must_use]
 pub fn inspect_batches(
     records: &[u8],
     mut end: Offset,
     source_end: Offset,
-    base_epoch: LeaderEpoch,
+    late_epoch: LeaderEpoch,
 ) -> AcceptableBatches {
     let mut accepted = AcceptableBatches::default();
     let mut first = None;
     for batch in judge_headers(records, end..source_end) {
-        accepted.obstacle = obstacle_of(&batch, source_end, base_epoch);
+        accepted.obstacle = obstacle_of(&batch, source_end, late_epoch);
         if accepted.obstacle.is_some() {
             return accepted;
         }
@@ -355,7 +355,7 @@ pub fn inspect_batches(
 fn obstacle_of(
     batch: &JudgedBatch,
     source_end: Offset,
-    base_epoch: LeaderEpoch,
+    late_epoch: LeaderEpoch,
 ) -> Option<BatchObstacle> {
     let header = &batch.header;
     let is_in_place = match batch.verdict {
@@ -375,7 +375,7 @@ fn obstacle_of(
 
     if !is_in_place || !is_possible {
         Some(BatchObstacle::Malformed)
-    } else if header.partition_leader_epoch >= base_epoch.0 {
+    } else if header.partition_leader_epoch >= late_epoch.0 {
         Some(BatchObstacle::LateEpoch)
     } else {
         None

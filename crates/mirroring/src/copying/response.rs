@@ -74,6 +74,16 @@ pub(super) struct Response<'a> {
     pub(super) size_bytes_max: usize,
 }
 
+impl Response<'_> {
+    /// The first leader epoch that the source has not reached. Only a damaged batch has it, or a later one.
+    fn future_epoch(&self) -> LeaderEpoch {
+        match self.source_epoch.0 {
+            ..0 => LeaderEpoch(i32::MAX),
+            known => LeaderEpoch(known.saturating_add(1)),
+        }
+    }
+}
+
 /// What a leader does with a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
@@ -129,7 +139,7 @@ pub(super) fn decide(
         Expectation::DoubtedBatch(header) if log.misplaced != Some(header) => {
             return Step::Misplaced(header);
         }
-        Expectation::DoubtedBatch(header) => return at_damage(log, &header, response.source_end),
+        Expectation::DoubtedBatch(header) => return at_damage(log, &header, response),
     };
 
     judge_new_records(log, response, known_bytes, gap_facts)
@@ -179,10 +189,11 @@ fn judge_new_records(
 
     // The log finds a wrong checksum first, so that no healthy batch is verified twice.
     if (log.errors > 0 || overlaps) && begins_with_corrupt_batch(records) {
-        return at_damage(log, records, response.source_end);
+        return at_damage(log, records, response);
     }
 
-    let accepted = inspect_batches(records, log.end, response.source_end, log.base_epoch);
+    let late_epoch = log.base_epoch.min(response.future_epoch());
+    let accepted = inspect_batches(records, log.end, response.source_end, late_epoch);
     if accepted.size_bytes == 0 {
         return at_obstacle(log, response, records, accepted.obstacle);
     }
@@ -251,15 +262,13 @@ fn at_obstacle(
     let begins_response = !matches!(log.expectation, Expectation::LastBatch(_));
     let is_cut_short = begins_response && (1..response.size_bytes_max).contains(&records.len());
     let is_from_future = BatchHeader::decode(records)
-        .is_ok_and(|it| (0..it.partition_leader_epoch).contains(&response.source_epoch.0));
+        .is_ok_and(|it| it.partition_leader_epoch >= response.future_epoch().0);
 
     match obstacle {
-        None if is_cut_short => at_damage(log, records, response.source_end),
+        None if is_cut_short => at_damage(log, records, response),
         None => Step::Confirm,
-        Some(BatchObstacle::Malformed) => at_damage(log, records, response.source_end),
-        Some(BatchObstacle::LateEpoch) if is_from_future => {
-            at_damage(log, records, response.source_end)
-        }
+        Some(BatchObstacle::Malformed) => at_damage(log, records, response),
+        Some(BatchObstacle::LateEpoch) if is_from_future => at_damage(log, records, response),
         Some(BatchObstacle::LateEpoch) => {
             Step::Retry("The leader epochs have yet to be raised above the source's.".to_owned())
         }
@@ -271,15 +280,16 @@ fn at_obstacle(
 }
 
 /// Decides about `bytes` that begin with a damaged batch.
-fn at_damage(log: &MirrorLog, bytes: &[u8], source_end: Offset) -> Step {
+fn at_damage(log: &MirrorLog, bytes: &[u8], response: Response<'_>) -> Step {
     if log.errors < DAMAGED_ATTEMPTS {
         return Step::Retry(damaged_batch(log.end));
     }
 
     let header = BatchHeader::decode(bytes).ok();
+    let epoch = header.map(|header| LeaderEpoch(header.partition_leader_epoch));
     Step::Skip {
-        failure: Failure::damaged(log.end, bytes, source_end),
-        epoch: header.map(|header| LeaderEpoch(header.partition_leader_epoch)),
+        failure: Failure::damaged(log.end, bytes, response.source_end),
+        epoch: epoch.filter(|epoch| *epoch < response.future_epoch()),
     }
 }
 

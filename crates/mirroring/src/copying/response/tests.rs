@@ -157,6 +157,21 @@ fn damage_fails_the_partition_only_if_it_persists() {
 }
 
 #[test]
+fn epoch_that_the_source_has_not_reached_is_neither_copied_nor_given_to_the_skipped_offsets() {
+    let raised = batch(12, 2, "a");
+    let records = [batches(&[10]), raised.clone()].concat();
+    assert_eq!(step(LOG, &records, GapFacts::default()), append(0..1));
+
+    let log = MirrorLog {
+        end: Offset(12),
+        ..PERSISTENT
+    };
+    let skip = step(log, &raised, GapFacts::default());
+    assert!(matches!(skip, Step::Skip { epoch: None, .. }), "{skip:?}");
+    assert_eq!(failure(skip), (Damaged, 14));
+}
+
+#[test]
 fn gap_is_taken_if_it_is_waived_explained_or_part_of_history() {
     let records = batches(&[14, 16, 20, 22]);
 
