@@ -1,7 +1,7 @@
 //! The mirrors of a cluster, their topics, and the topics that are read-only for a cut-over. `MirrorRecord` changes
 //! them, from `dohle.version` 2 on. `docs/decisions/mirroring.md` has the design.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dohle_model::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId};
 use dohle_protocol::mirrors::{MirrorFailureCause, MirrorState, Truncation, Truncations};
@@ -97,6 +97,8 @@ pub struct MirrorTopic {
     pub complete_at_ms: i64,
     /// Whether the first copy has reached the end of the source.
     pub has_caught_up: bool,
+    /// The partitions that have reached the end of the source while others have not. Empty once the topic has.
+    pub caught_up_partitions: BTreeSet<PartitionIndex>,
     /// Whether diverged partitions recover by themselves until the topic has caught up, as confirmed for a reversal.
     pub may_truncate: bool,
     /// Whether this cluster was the source of the topic before, and so has the originals of the other cluster's ACLs.
@@ -125,10 +127,13 @@ impl MirrorTopic {
             is_reversed: self.is_reversed,
             has_own_retention: self.has_own_retention,
             mirrored_end_sum: self.mirrored_end_sum,
+            caught_up_partitions: self.caught_up_partitions.iter().map(|it| it.0).collect(),
         }
     }
 
     fn from_entry(entry: &TopicEntry) -> Option<Self> {
+        let caught_up = entry.caught_up_partitions.iter().copied();
+
         Some(Self {
             mirror_name: entry.mirror_name.clone(),
             state: MirrorState::from_code(entry.state)?,
@@ -138,11 +143,18 @@ impl MirrorTopic {
             base_epoch: LeaderEpoch(entry.base_epoch),
             complete_at_ms: entry.complete_at_ms,
             has_caught_up: entry.has_caught_up,
+            caught_up_partitions: caught_up.map(PartitionIndex).collect(),
             may_truncate: entry.may_truncate,
             is_reversed: entry.is_reversed,
             has_own_retention: entry.has_own_retention,
             mirrored_end_sum: entry.mirrored_end_sum,
         })
+    }
+
+    /// Whether the first copy of a partition has reached the end of the source.
+    #[must_use]
+    pub fn has_caught_up_in(&self, index: PartitionIndex) -> bool {
+        self.has_caught_up || self.caught_up_partitions.contains(&index)
     }
 
     /// Whether the topic has kept a limit of its retention at a reversal. Its mirror then only raises that.

@@ -1,5 +1,7 @@
 //! Makes topics follow a source, and keeps their partitions, epochs and settings in step with it.
 
+use std::collections::BTreeSet;
+
 use dohle_config::TopicConfig;
 use dohle_metadata::mirrors::{EPOCH_DISTANCE, MirrorTopic, moved_record};
 use dohle_metadata::{ConfigResource, Image, TopicImage};
@@ -77,6 +79,7 @@ fn new_entry(
         base_epoch: base_epoch_above(source_epoch)?,
         complete_at_ms: now_ms,
         has_caught_up: false,
+        caught_up_partitions: BTreeSet::new(),
         may_truncate: false,
         is_reversed: false,
         has_own_retention: mirror.config.has_own_retention(),

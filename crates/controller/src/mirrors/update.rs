@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dohle_metadata::mirrors::{MirrorImage, MirrorTopic};
 use dohle_metadata::{Image, MirrorCopy};
-use dohle_model::{BrokerId, TopicId};
+use dohle_model::{BrokerId, PartitionIndex, TopicId};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::update_mirror_request::{ChangedCopy, CopiedConfig, CopiedTopic};
 use dohle_protocol::messages::update_mirror_response::Refusal;
@@ -73,6 +73,7 @@ fn admit(image: &Image, request: &UpdateMirrorRequest) -> Result<Mirror, ApiErro
     })?;
 
     let UpdateMirrorRequest {
+        catching_up,
         caught_up,
         stopping,
         stops_mirror,
@@ -82,7 +83,12 @@ fn admit(image: &Image, request: &UpdateMirrorRequest) -> Result<Mirror, ApiErro
         ..
     } = request;
 
-    let item_count = caught_up.len() + stopping.len() + stopped.len() + topics.len() + copies.len();
+    let item_count = catching_up.len()
+        + caught_up.len()
+        + stopping.len()
+        + stopped.len()
+        + topics.len()
+        + copies.len();
     if (item_count > 0 || *stops_mirror) && image.mirror_coordinator() != Some(sender) {
         return Err(ApiError::new(
             ErrorCode::NotCoordinator,
@@ -120,6 +126,30 @@ fn change_states(
     };
 
     let mut records = Vec::new();
+    for report in &request.catching_up {
+        let id = TopicId(report.topic_id);
+        let Some(topic) = own(id).filter(|it| it.state.follows_source() && !it.has_caught_up)
+        else {
+            continue;
+        };
+
+        let reported = report
+            .caught_up_partitions
+            .iter()
+            .copied()
+            .map(PartitionIndex);
+        let exists = |index: &PartitionIndex| {
+            let local = image.topic_by_id(id);
+            local.is_some_and(|it| it.partition(*index).is_some())
+        };
+
+        let mut changed = topic.clone();
+        changed.caught_up_partitions.extend(reported.filter(exists));
+        if changed != *topic {
+            records.push(topic_record(id, &changed));
+        }
+    }
+
     for report in &request.caught_up {
         let id = TopicId(report.topic_id);
         let Some(topic) = own(id).filter(|topic| topic.state.follows_source()) else {
@@ -130,6 +160,7 @@ fn change_states(
         let changed = MirrorTopic {
             complete_at_ms,
             has_caught_up: true,
+            caught_up_partitions: BTreeSet::new(),
             may_truncate: false,
             ..topic.clone()
         };

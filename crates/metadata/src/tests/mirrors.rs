@@ -74,6 +74,7 @@ fn topic_in(state: MirrorState) -> MirrorRecord {
         mirror_name,
         state,
         base_epoch: 100,
+        caught_up_partitions: vec![0],
         ..Default::default()
     };
 

@@ -9,7 +9,7 @@ use dohle_metadata::Image;
 use dohle_metadata::mirrors::MirrorTopic;
 use dohle_model::{TopicId, TopicName};
 use dohle_protocol::messages::UpdateMirrorRequest;
-use dohle_protocol::messages::update_mirror_request::CaughtUpTopic;
+use dohle_protocol::messages::update_mirror_request::{CatchingUpTopic, CaughtUpTopic};
 use dohle_protocol::mirrors::MirrorState;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -98,7 +98,7 @@ impl Coordinator {
         );
     }
 
-    /// Tells the controller up to which time topics have all records.
+    /// Tells the controller up to which time topics have all records, and which partitions of the others have caught up.
     pub(super) async fn note_caught_up_topics(&self) {
         let mut targets = BTreeMap::new();
         let mut known_ends_at = None;
@@ -140,10 +140,17 @@ impl Coordinator {
                 !is_noted
             });
 
-            if !caught_up.is_empty() {
+            let catching_up: Vec<_> = targets
+                .iter()
+                .filter_map(|(id, (_, ends))| newly_caught_up(&progress, *id, ends))
+                .take(TOPICS_PER_UPDATE_MAX)
+                .collect();
+
+            if !caught_up.is_empty() || !catching_up.is_empty() {
                 let request = UpdateMirrorRequest {
                     name: self.local.name.clone(),
                     caught_up,
+                    catching_up,
                     ..Default::default()
                 };
 
@@ -185,6 +192,22 @@ impl Coordinator {
 
         targets.collect()
     }
+}
+
+/// The partitions of a topic that have reached their `ends` for the first time. `None` if there are none.
+fn newly_caught_up(progress: &Progress, id: TopicId, ends: &TopicEnds) -> Option<CatchingUpTopic> {
+    let topic = progress.image.mirrors().topic(id)?;
+    let caught_up_partitions: Vec<_> = ends
+        .partitions()
+        .filter(|(index, _)| !topic.has_caught_up_in(*index))
+        .filter(|(index, end)| progress.reaches((id, *index), end).is_ok())
+        .map(|(index, _)| index.0)
+        .collect();
+
+    (!caught_up_partitions.is_empty()).then_some(CatchingUpTopic {
+        topic_id: id.0,
+        caught_up_partitions,
+    })
 }
 
 /// Whether a topic needs a note. After the first one, only the leaders of compacted topics need the time.

@@ -4,7 +4,7 @@ use dohle_protocol::mirrors::{MirrorFailureCause, MirrorOperation};
 
 use super::{COMPACTED, EVENTS, TOPIC, catch_up, mirror, unnoticed};
 use crate::site::damage::Wound;
-use crate::site::{ONE, Site, THREE, simulate, until, wait_for};
+use crate::site::{ONE, Partition, Site, THREE, simulate, until, wait_for};
 use crate::transactional::Versions;
 
 #[test]
@@ -242,8 +242,8 @@ fn gap_of_a_topic_that_is_no_longer_compacted_is_copied() {
 }
 
 /// Makes the source pass over a batch without an error, as Kafka does at once.
-async fn hide_batch(east: &Site<'_>, offset: i64) {
-    east.wound_at(1, EVENTS, offset, Wound::Flip(65));
+async fn hide_batch(east: &Site<'_>, partition: Partition, offset: i64) {
+    east.wound_at(1, partition, offset, Wound::Flip(65));
     east.check_now(1, TOPIC).await;
     east.accept_loss(1, &east.wait_for_loss(1).await, false)
         .await
@@ -255,7 +255,7 @@ fn first_copy_names_a_gap_and_a_later_one_needs_a_waiver_for_its_topic() {
     simulate(6, [ONE, ONE], async |east, west| {
         east.create_topic(TOPIC, 1, &[]).await;
         east.write(EVENTS, &["a", "b", "c"]).await;
-        hide_batch(east, 1).await;
+        hide_batch(east, EVENTS, 1).await;
         catch_up(east, west).await;
 
         let named = west.describe().await.topics.remove(0).partitions.remove(0);
@@ -266,7 +266,7 @@ fn first_copy_names_a_gap_and_a_later_one_needs_a_waiver_for_its_topic() {
 
         let hide = async {
             east.write(EVENTS, &["d", "e", "f"]).await;
-            hide_batch(east, 4).await;
+            hide_batch(east, EVENTS, 4).await;
         };
         west.alter_mirror(&[("mirror.delete.retention.check.exclude", "other")])
             .await;
@@ -281,6 +281,50 @@ fn first_copy_names_a_gap_and_a_later_one_needs_a_waiver_for_its_topic() {
             |log| log.values() == ["a", "c", "d", "f"],
         )
         .await;
+    });
+}
+
+#[test]
+fn later_gap_fails_its_partition_after_a_restart_although_another_has_never_caught_up() {
+    const STUCK: Partition = (TOPIC, 1);
+
+    simulate(6, [ONE, ONE], async |east, west| {
+        east.create_topic(TOPIC, 2, &[]).await;
+        east.write(EVENTS, &["a"]).await;
+
+        // Not even a first copy takes a gap within a transaction.
+        let mut producer = east
+            .transactional_producer("writer", Versions::NEWEST)
+            .await;
+        east.send_in_transaction(&mut producer, STUCK, &["a"])
+            .await
+            .unwrap();
+        east.write(STUCK, &["b", "c"]).await;
+        hide_batch(east, STUCK, 1).await;
+
+        west.create_mirror(east, &[]).await;
+        west.wait_for_copy(east, EVENTS).await;
+
+        // The coordinator notes the progress of all topics together.
+        east.create_topic("later", 1, &[]).await;
+        let topics = async || west.describe().await.topics;
+        wait_for(topics, |all| all.iter().any(|it| it.has_caught_up)).await;
+
+        west.stop(1).await;
+        east.write(EVENTS, &["b", "c", "d"]).await;
+        hide_batch(east, EVENTS, 2).await;
+        west.start(1).await;
+
+        let failures = async || {
+            let topics = west.describe().await.topics.into_iter();
+            let own = topics.filter(|it| it.name == TOPIC);
+            Vec::from_iter(own.flat_map(|it| it.partitions).map(|it| it.failure_cause))
+        };
+        wait_for(failures, |it| {
+            *it == [MirrorFailureCause::Damaged.code(); 2]
+        })
+        .await;
+        assert_eq!(west.read(EVENTS).await.values(), ["a", "b"]);
     });
 }
 
@@ -303,7 +347,7 @@ fn gap_of_a_topic_that_was_never_compacted_fails_its_partition() {
                 }
 
                 east.write(EVENTS, &["c", "d"]).await;
-                hide_batch(east, 2).await;
+                hide_batch(east, EVENTS, 2).await;
             };
 
             unnoticed(east, west, true, hide).await;

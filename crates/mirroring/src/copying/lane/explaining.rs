@@ -55,12 +55,13 @@ impl LedPartition {
         let needs_deletes = !is_empty && (config.cleanup_policy.compact || topic.has_caught_up);
         let is_copied_anew =
             self.recovery(image).is_some() && (is_empty || progress.empty_at.is_some());
+        let is_noted = topic.has_caught_up_in(self.partition.key().1);
 
         GapFacts {
             is_waived: !shared.source.load().config().checks_gaps_of(name.as_str()),
             is_compacted: self.may_compact() || progress.has_seen_compaction || was_cleaned,
             may_have_missed_deletes: needs_deletes && age >= time(config.delete_retention_ms),
-            is_first_copy: !progress.has_caught_up() && (!topic.has_caught_up || is_copied_anew),
+            is_first_copy: !progress.has_caught_up() && (!is_noted || is_copied_anew),
             has_open_transaction,
         }
     }
