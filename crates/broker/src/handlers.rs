@@ -59,6 +59,7 @@ mod describe_share_group_health;
 mod describe_share_group_offsets;
 mod describe_stray_partitions;
 mod describe_topic_partitions;
+mod describe_topic_rules;
 mod describe_traffic;
 mod describe_transactions;
 mod describe_user_scram_credentials;
@@ -134,17 +135,17 @@ use dohle_protocol::messages::{
     DescribeProgramsRequest, DescribeQuorumOutageRequest, DescribeQuorumRequest,
     DescribeRebalancesRequest, DescribeRemoteStorageRequest, DescribeShareGroupHealthRequest,
     DescribeShareGroupOffsetsRequest, DescribeStrayPartitionsRequest,
-    DescribeTopicPartitionsRequest, DescribeTrafficRequest, DescribeTransactionsRequest,
-    DescribeUserScramCredentialsRequest, ElectLeadersRequest, EndTxnRequest,
-    ExpireDelegationTokenRequest, FetchLogStateRequest, FetchRepairRequest, FindCoordinatorRequest,
-    GetTelemetrySubscriptionsRequest, HeartbeatRequest, IncrementalAlterConfigsRequest,
-    InitProducerIdRequest, InitializeShareGroupStateRequest, JoinGroupRequest, LeaveGroupRequest,
-    ListConfigResourcesRequest, ListGroupsRequest, ListOffsetsRequest,
-    ListPartitionReassignmentsRequest, ListTransactionsRequest, MetadataRequest,
-    OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, OffsetForLeaderEpochRequest,
-    PushTelemetryRequest, ReadShareGroupStateRequest, ReadShareGroupStateSummaryRequest,
-    RemoveRaftVoterRequest, RenewDelegationTokenRequest, RestoreTopicRequest,
-    SaslAuthenticateRequest, SaslHandshakeRequest, ShareAcknowledgeRequest,
+    DescribeTopicPartitionsRequest, DescribeTopicRulesRequest, DescribeTrafficRequest,
+    DescribeTransactionsRequest, DescribeUserScramCredentialsRequest, ElectLeadersRequest,
+    EndTxnRequest, ExpireDelegationTokenRequest, FetchLogStateRequest, FetchRepairRequest,
+    FindCoordinatorRequest, GetTelemetrySubscriptionsRequest, HeartbeatRequest,
+    IncrementalAlterConfigsRequest, InitProducerIdRequest, InitializeShareGroupStateRequest,
+    JoinGroupRequest, LeaveGroupRequest, ListConfigResourcesRequest, ListGroupsRequest,
+    ListOffsetsRequest, ListPartitionReassignmentsRequest, ListTransactionsRequest,
+    MetadataRequest, OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest,
+    OffsetForLeaderEpochRequest, PushTelemetryRequest, ReadShareGroupStateRequest,
+    ReadShareGroupStateSummaryRequest, RemoveRaftVoterRequest, RenewDelegationTokenRequest,
+    RestoreTopicRequest, SaslAuthenticateRequest, SaslHandshakeRequest, ShareAcknowledgeRequest,
     ShareGroupDescribeRequest, ShareGroupHeartbeatRequest, StreamsGroupDescribeRequest,
     StreamsGroupHeartbeatRequest, StreamsGroupTopologyDescriptionUpdateRequest, SyncGroupRequest,
     SyncMirrorRequest, TxnOffsetCommitRequest, UnregisterBrokerRequest,
@@ -292,6 +293,7 @@ handlers! {
     describe_share_group_offsets: DescribeShareGroupOffsetsRequest,
     describe_stray_partitions: DescribeStrayPartitionsRequest,
     describe_topic_partitions: DescribeTopicPartitionsRequest,
+    describe_topic_rules: DescribeTopicRulesRequest,
     describe_traffic: DescribeTrafficRequest,
     describe_transactions: DescribeTransactionsRequest,
     describe_user_scram_credentials: DescribeUserScramCredentialsRequest,

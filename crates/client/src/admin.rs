@@ -54,6 +54,7 @@ mod stuck_transactions;
 #[cfg(test)]
 mod tests;
 mod throttles;
+mod topic_rules;
 mod topics;
 mod traffic;
 mod transaction_lists;

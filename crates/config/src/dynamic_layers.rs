@@ -10,6 +10,7 @@ use crate::dynamic_rules::{
 use crate::setting_error::SettingError;
 use crate::settings::{Origin, Settings};
 use crate::synonyms::broker_synonyms;
+use crate::topic_rules::is_topic_rule;
 
 /// The dynamic settings that apply to one broker, by property name. Invalid ones are left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -148,6 +149,8 @@ enum StoredSettingError {
     PerListener,
     #[error("it can only be set for a single broker")]
     PerBroker,
+    #[error("it can only be set for all brokers")]
+    ClusterWide,
 }
 
 fn takes_effect(name: &str, text: &str, layer: Layer) -> Result<(), StoredSettingError> {
@@ -163,6 +166,9 @@ fn takes_effect(name: &str, text: &str, layer: Layer) -> Result<(), StoredSettin
     }
     if layer == Layer::Default && is_per_broker(name) {
         return Err(StoredSettingError::PerBroker);
+    }
+    if layer == Layer::Broker && is_topic_rule(name) {
+        return Err(StoredSettingError::ClusterWide);
     }
 
     Ok(())

@@ -11,6 +11,7 @@ use crate::dynamic_rules::{
 use crate::references::ReferenceError;
 use crate::server_config::ServerConfig;
 use crate::setting_error::SettingError;
+use crate::topic_rules::{TopicRuleError, is_topic_rule};
 
 /// Why new dynamic settings of a broker are refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -21,6 +22,9 @@ pub enum DynamicSettingError {
     /// A setting defines a provider, or has a reference that is not allowed.
     #[error(transparent)]
     Reference(#[from] ReferenceError),
+    /// A rule for topics is malformed, or contradicts another one.
+    #[error(transparent)]
+    TopicRule(#[from] TopicRuleError),
     /// Some settings cannot be made in this layer, or not without a listener prefix.
     #[error("{refusal}: [{}]", .names.join(", "))]
     Names {
@@ -80,6 +84,10 @@ pub fn validate_dynamic_settings(
     check_names(layer, settings)?;
     check_connection_overrides(settings)?;
 
+    if layer == Layer::Default {
+        current.check_dynamic_topic_rules(settings)?;
+    }
+
     let layers = current.layers().with(layer, settings.clone());
     let (new, _) =
         current
@@ -131,14 +139,16 @@ fn check_names(
         }
     }
 
-    if layer == Layer::Default {
-        refuse(
+    match layer {
+        Layer::Default => refuse(
             "Cannot update these configs at default cluster level, broker id must be specified",
             is_per_broker,
-        )?;
+        ),
+        Layer::Broker => refuse(
+            "Rules for topics can be set only at default cluster level, without a broker id",
+            is_topic_rule,
+        ),
     }
-
-    Ok(())
 }
 
 /// Checks `host:count` entries like Kafka.

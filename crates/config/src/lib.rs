@@ -52,6 +52,7 @@ mod slips;
 mod streams_group_config;
 mod synonyms;
 pub mod topic_config;
+mod topic_rules;
 pub mod value;
 
 pub use authorizer::AuthorizerSettings;
@@ -90,4 +91,5 @@ pub use topic_config::{
     CleanupPolicy, CompressionType, TimestampType, TopicConfig, validate_topic_config,
     validate_topic_configs,
 };
+pub use topic_rules::{TopicRuleError, TopicRules, TopicState, Violation, is_topic_rule};
 pub use value::{ConfigType, OffsetReset, Value};

@@ -3,6 +3,7 @@
 use std::sync::OnceLock;
 
 use crate::setting_error::SettingError;
+use crate::topic_rules::{self, is_topic_rule};
 use crate::value::{ConfigType, Validator, Value, ValueError};
 
 /// The kind of resource that a property belongs to.
@@ -245,6 +246,12 @@ impl PropertyTable {
     /// The property with this name.
     #[must_use]
     pub fn find(&self, scope: Scope, name: &str) -> Option<&Property> {
+        let name = if is_topic_rule(name) {
+            topic_rules::PROPERTY
+        } else {
+            name
+        };
+
         self.rows
             .binary_search_by(|row| (row.scope, row.name).cmp(&(scope, name)))
             .ok()

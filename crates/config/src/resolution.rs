@@ -33,6 +33,7 @@ use crate::settings::{ConfigError, ConfigErrors, Origin, Setting, Settings};
 use crate::slips::instead_of;
 use crate::streams_group_config::STICKY_ASSIGNOR;
 use crate::topic_config::TopicConfig;
+use crate::topic_rules::TopicRules;
 use crate::value::Value;
 
 use listeners::Listeners;
@@ -268,9 +269,16 @@ impl<'a> Resolution<'a> {
                     DefaultValue::Text(text) if !text.is_empty() => format!("set it to {text}"),
                     _ => "leave it empty".to_owned(),
                 };
+                let substitute = match name.ends_with(".policy.class.name") {
+                    true => ", and state its rules in the settings topic.rules.*",
+                    false => "",
+                };
+
                 self.refuse(
                     name,
-                    format!("{name} is not supported yet ({why}): remove it or {default}"),
+                    format!(
+                        "{name} is not supported yet ({why}): remove it or {default}{substitute}"
+                    ),
                 );
             }
         }
@@ -715,12 +723,32 @@ impl<'a> Resolution<'a> {
         }
     }
 
+    /// Stored rules were checked against an earlier file. An error now would cost the node all its dynamic settings.
+    fn topic_rules(&mut self) -> TopicRules {
+        let settings = self
+            .settings
+            .iter()
+            .map(|(name, setting)| (name, setting.value.as_str()));
+        let (rules, errors) = TopicRules::read(settings);
+
+        for error in errors {
+            match self.warns_of_file {
+                true => self.error(&error.setting, error.to_string()),
+                false => self.warnings.push(error.to_string()),
+            }
+        }
+
+        rules
+    }
+
     fn finish(
         mut self,
         listeners: Option<Listeners>,
         file: &Arc<Settings>,
         layers: &DynamicLayers,
     ) -> Result<(ServerConfig, Vec<String>), ConfigErrors> {
+        let topic_rules = Arc::new(self.topic_rules());
+
         let listeners = match listeners {
             Some(listeners) if self.errors.is_empty() => listeners,
             _ => return Err(ConfigErrors(self.errors)),
@@ -760,6 +788,7 @@ impl<'a> Resolution<'a> {
         };
 
         let config = ServerConfig::assemble(DerivedFields {
+            topic_rules,
             node_id: BrokerId(i32::try_from(node_id).expect("node.id is an INT")),
             roles: self.roles(),
             controller_addresses: self.controller_addresses(),

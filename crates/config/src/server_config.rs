@@ -15,6 +15,7 @@ use crate::property::{DefaultValue, Scope, properties};
 use crate::resolution::Roles;
 use crate::settings::{ConfigErrors, RESERVE_MAX, Settings};
 use crate::topic_config::TopicConfig;
+use crate::topic_rules::TopicRules;
 use crate::value::Value;
 
 /// The source of a value, with its code in DescribeConfigs (KIP-226).
@@ -97,6 +98,7 @@ pub(crate) struct DerivedFields {
     pub(crate) log_dirs: Vec<PathBuf>,
     pub(crate) metadata_log_dir: PathBuf,
     pub(crate) topic_defaults: TopicConfig,
+    pub(crate) topic_rules: Arc<TopicRules>,
     pub(crate) values: BrokerValues,
     pub(crate) sources: Sources,
 }
@@ -167,6 +169,8 @@ macro_rules! server_config {
             pub metadata_log_dir: PathBuf,
             /// The settings of a topic without overrides.
             pub topic_defaults: TopicConfig,
+            /// `topic.rules.*`
+            pub topic_rules: Arc<TopicRules>,
             $(#[doc = concat!("`", $name, "`")] pub $field: $type,)*
             values: BrokerValues,
             sources: Sources,
@@ -188,6 +192,7 @@ macro_rules! server_config {
                     log_dirs: resolved.log_dirs,
                     metadata_log_dir: resolved.metadata_log_dir,
                     topic_defaults: resolved.topic_defaults,
+                    topic_rules: resolved.topic_rules,
                     values: resolved.values,
                     sources: resolved.sources,
                 }

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dohle_config::{
-    ClientMetricsError, ConfigOperation, change_list, list_property, validate_client_metrics,
-    validate_group_configs, validate_topic_config, validate_topic_configs,
+    ClientMetricsError, ConfigOperation, change_list, is_topic_rule, list_property,
+    validate_client_metrics, validate_group_configs, validate_topic_config, validate_topic_configs,
 };
 use dohle_metadata::ConfigResource;
 use dohle_metadata::config_resource_type::{BROKER, TOPIC};
@@ -25,7 +25,8 @@ use dohle_protocol::records::metadata::{ClearElrRecord, ConfigRecord, MetadataRe
 use crate::decision::{
     ApiError, Context, Decision, MIN_INSYNC_REPLICAS, RECORDS_MAX, Requester, TOO_MANY_RECORDS,
 };
-use crate::own_settings::scope_of;
+use crate::own_settings::{check_enforcement, scope_of};
+use crate::topic_gate::{self, Origin};
 use crate::{MirrorConfigs, readable_records, tiering};
 
 /// The maximum length of a value in UTF-16 code units, as in Kafka.
@@ -69,7 +70,14 @@ pub(crate) fn incremental_alter_configs(
             |resource| {
                 let current = context.image.overrides(resource);
                 let changed = apply(resource, &current, &operations)?;
-                check(context, resource, current, &changed, requester)?;
+                check(
+                    context,
+                    resource,
+                    current,
+                    &changed,
+                    requester,
+                    Origin::of(requester),
+                )?;
                 mirrors.check_change(context, resource, &changed)?;
                 Ok(changed)
             },
@@ -114,7 +122,14 @@ pub(crate) fn alter_configs(
                     .map(|name| (name.clone(), None));
 
                 let changed: Vec<NewValue> = set.chain(gone).collect();
-                check(context, resource, current.clone(), &changed, requester)?;
+                check(
+                    context,
+                    resource,
+                    current.clone(),
+                    &changed,
+                    requester,
+                    Origin::of(requester),
+                )?;
                 mirrors.check_change(context, resource, &changed)?;
 
                 Ok(changed)
@@ -152,7 +167,14 @@ pub(crate) fn checked_records(
 ) -> Result<Vec<MetadataRecord>, ApiError> {
     let current = context.image.overrides(resource);
     values.retain(|(name, value)| current.get(name) != value.as_ref());
-    check(context, resource, current, &values, &Requester::Node)?;
+    check(
+        context,
+        resource,
+        current,
+        &values,
+        &Requester::Node,
+        Origin::Mirror,
+    )?;
 
     let (resource_type, resource_name) = resource.type_and_name();
     let record = |(name, value)| {
@@ -416,8 +438,9 @@ fn check(
     current: BTreeMap<String, String>,
     changed: &[NewValue],
     requester: &Requester,
+    origin: Origin,
 ) -> Result<(), ApiError> {
-    let mut all = current;
+    let mut all = current.clone();
 
     // Kafka 3.9 has stored settings that later releases refuse. They have no effect, and must not block other changes.
     if matches!(resource, ConfigResource::Topic(_)) {
@@ -470,6 +493,9 @@ fn check(
     }
 
     let invalid = |message: String| ApiError::new(ErrorCode::InvalidConfig, message);
+    let sets_topic_rule = changed
+        .iter()
+        .any(|(name, value)| is_topic_rule(name) && value.is_some());
 
     match resource {
         ConfigResource::Topic(name) => {
@@ -483,14 +509,31 @@ fn check(
                 .map_err(|error| invalid(error.to_string()))?;
             tiering::check_topic(context, name, &all)?;
 
-            if context.image.topic(name).is_none() {
+            let Some(topic) = context.image.topic(name) else {
                 let message = format!("The topic '{name}' does not exist.");
                 return Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, message));
+            };
+
+            let before = topic_gate::state_of(topic, &current);
+            let after = topic_gate::state_of(topic, &all);
+            topic_gate::check(context.config, origin, name, Some(&before), Some(&after))
+        }
+        // A client may have asked the controller itself, and its file may have other rules than the broker's.
+        ConfigResource::Broker(None) => {
+            if sets_topic_rule {
+                check_enforcement(context.image, context.voters)
+                    .map_err(|error| invalid(error.to_string()))?;
             }
 
-            Ok(())
+            context
+                .config
+                .check_dynamic_topic_rules(&all)
+                .map_err(|error| invalid(error.to_string()))
         }
-        ConfigResource::Broker(None) => Ok(()),
+        ConfigResource::Broker(Some(_)) if sets_topic_rule => Err(invalid(
+            "Rules for topics can be set only at default cluster level, without a broker id."
+                .to_owned(),
+        )),
         ConfigResource::Broker(Some(id)) => {
             let is_controller =
                 *id == context.config.node_id || context.image.controller(id.0).is_some();

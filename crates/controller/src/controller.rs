@@ -39,6 +39,7 @@ use crate::mutation_quota::MutationQuota;
 use crate::partition_budget::{Headroom, PartitionBudget};
 use crate::safe_stop::{SafeStops, VoterContact};
 use crate::sessions::Sessions;
+use crate::topic_gate::Origin;
 use crate::unclean_election::ReplicaLogs;
 use crate::update_features::QuorumKind;
 use crate::{
@@ -213,7 +214,7 @@ impl Controller {
         now: Duration,
     ) -> CreateTopicsResponse {
         self.mutate(requester, now, |context, quota, headroom| {
-            create_topics::create_topics(context, request, quota, headroom)
+            create_topics::create_topics(context, request, Origin::of(requester), quota, headroom)
         })
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use dohle_config::TopicState;
 use dohle_metadata::TopicImage;
 use dohle_model::BrokerId;
 use dohle_protocol::ErrorCode;
@@ -16,6 +17,7 @@ use crate::mutation_quota::MutationQuota;
 use crate::new_partition::{NewPartition, check_replicas};
 use crate::partition_budget::Headroom;
 use crate::replica_placement::{candidates, place};
+use crate::topic_gate::{self, Origin};
 
 /// Adds all partitions that can be added. Each topic has its own result.
 pub(crate) fn create_partitions(
@@ -49,7 +51,7 @@ pub(crate) fn create_partitions(
     for topic in wanted {
         let added = check_new_partitions(context.image, &topic.name).and_then(|()| {
             let records_max = RECORDS_MAX - records.len() - unfit_count;
-            let added = new_partitions(context, topic, records_max)?;
+            let added = new_partitions(context, topic, Origin::Client, records_max)?;
 
             if let Err(error) = headroom.check(&added) {
                 unfit_count += added.len();
@@ -91,6 +93,7 @@ fn result(name: &str, outcome: Result<(), ApiError>) -> CreatePartitionsTopicRes
 pub(crate) fn new_partitions(
     context: &Context<'_>,
     asked: &CreatePartitionsTopic,
+    origin: Origin,
     records_max: usize,
 ) -> Result<Vec<MetadataRecord>, ApiError> {
     let topic = context
@@ -110,6 +113,20 @@ pub(crate) fn new_partitions(
             ),
         ));
     }
+
+    let overrides = context.image.topic_overrides(&topic.name);
+    let before = topic_gate::state_of(topic, &overrides);
+    let after = TopicState {
+        partitions: before.partitions + additional,
+        ..before
+    };
+    topic_gate::check(
+        context.config,
+        origin,
+        &topic.name,
+        Some(&before),
+        Some(&after),
+    )?;
 
     // Check before placing the partitions: otherwise a request could demand any amount of time and memory.
     if additional > records_max {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dohle_config::property::Scope;
-use dohle_config::{describe_new_topic, validate_topic_configs};
+use dohle_config::{TopicState, describe_new_topic, validate_topic_configs};
 use dohle_metadata::ConfigResource;
 use dohle_model::{BrokerId, TopicId, TopicName, Uuid};
 use dohle_protocol::ErrorCode;
@@ -21,6 +21,7 @@ use crate::mutation_quota::MutationQuota;
 use crate::new_partition::{NewPartition, check_replicas};
 use crate::partition_budget::Headroom;
 use crate::replica_placement::{candidates, place};
+use crate::topic_gate::{self, Origin};
 use crate::{readable_records, tiering};
 
 /// A coordinator's topic with up to this many partitions is created even if the memory for partitions is used up. It
@@ -41,6 +42,7 @@ const DEFAULT: i32 = -1;
 pub(crate) fn create_topics(
     context: &Context<'_>,
     request: &CreateTopicsRequest,
+    origin: Origin,
     quota: &mut MutationQuota<'_>,
     headroom: &mut Headroom<'_>,
 ) -> Decision<CreateTopicsResponse> {
@@ -96,7 +98,7 @@ pub(crate) fn create_topics(
     let mut records = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in wanted {
-        let admitted = NewTopic::decide(context, topic)
+        let admitted = NewTopic::decide(context, topic, origin)
             .and_then(|new| new.admit(quota, headroom).map(|()| new));
         match admitted {
             Ok(new) => {
@@ -175,8 +177,12 @@ pub(crate) struct NewTopic {
 }
 
 impl NewTopic {
-    /// Validates a topic in Kafka's order: name, existence, configuration, partitions.
-    pub(crate) fn decide(context: &Context<'_>, topic: &CreatableTopic) -> Result<Self, ApiError> {
+    /// Validates a topic in Kafka's order: name, existence, configuration, partitions, rules.
+    pub(crate) fn decide(
+        context: &Context<'_>,
+        topic: &CreatableTopic,
+        origin: Origin,
+    ) -> Result<Self, ApiError> {
         let name = TopicName::from(topic.name.as_str());
         name.validate()
             .map_err(|error| ApiError::new(ErrorCode::InvalidTopicException, error.to_string()))?;
@@ -225,13 +231,21 @@ impl NewTopic {
             place_as_assigned(context, topic)?
         };
 
+        let replication_factor = placed.first().map_or(0, NewPartition::replication_factor);
+        let state = TopicState {
+            partitions: placed.len(),
+            replicas: replication_factor,
+            overrides: &overrides,
+        };
+        topic_gate::check(context.config, origin, &name, None, Some(&state))?;
+
         let id = unused_id(context);
         Ok(Self {
             records: topic_records(context, &name, id, &overrides, &placed),
             name,
             id,
             overrides,
-            replication_factor: placed.first().map_or(0, NewPartition::replication_factor),
+            replication_factor,
             partition_count: placed.len(),
         })
     }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dohle_metadata::TopicImage;
 use dohle_model::{TopicId, Uuid};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::delete_topics_request::DeleteTopicState;
@@ -12,6 +13,7 @@ use dohle_protocol::records::metadata::{MetadataRecord, RemoveTopicRecord};
 use crate::decision::{ApiError, Context, Decision, RECORDS_MAX, TOO_MANY_RECORDS};
 use crate::mutation_quota::MutationQuota;
 use crate::tiering;
+use crate::topic_gate::{self, Origin};
 
 /// Deletes all topics of a request that can be deleted. Each topic has its own result. Supports the format of version 6
 /// as well as the names of earlier versions, and answers both with names and ids.
@@ -63,11 +65,8 @@ pub(crate) fn delete_topics(
 
         match find(context, &asked_for, state) {
             Ok(Some((name, id))) => {
-                let partitions = context
-                    .image
-                    .topic_by_id(id)
-                    .map_or(0, |topic| topic.partition_count());
-                let admitted = quota.take(partitions);
+                let topic = context.image.topic_by_id(id);
+                let admitted = topic.map_or(Ok(()), |topic| admit(context, topic, quota));
                 if admitted.is_ok() {
                     records.push(RemoveTopicRecord { topic_id: id.0 }.into());
                 }
@@ -120,6 +119,25 @@ pub(crate) fn delete_topics(
             throttle_time_ms: quota.throttle_time_ms(),
         },
     }
+}
+
+/// Counts a deletion against the quota of the client, unless that or a rule refuses it.
+fn admit(
+    context: &Context<'_>,
+    topic: &TopicImage,
+    quota: &mut MutationQuota<'_>,
+) -> Result<(), ApiError> {
+    let overrides = context.image.topic_overrides(&topic.name);
+    let before = topic_gate::state_of(topic, &overrides);
+    topic_gate::check(
+        context.config,
+        Origin::Client,
+        &topic.name,
+        Some(&before),
+        None,
+    )?;
+
+    quota.take(before.partitions)
 }
 
 /// How many entries of a request specify only a given name, or only a given id.

@@ -59,9 +59,11 @@ mod rebuild;
 mod registration;
 pub mod replica_placement;
 mod restore_topic;
+mod rule_enforcement;
 mod safe_stop;
 mod sessions;
 mod tiering;
+mod topic_gate;
 mod unclean_election;
 mod update_features;
 
@@ -79,5 +81,7 @@ pub use own_settings::{
 };
 pub use partition_budget::{partition_budget_feature, partition_budget_use};
 pub use rebuild::{RebuildError, RebuildOptions, rebuilt_image};
+pub use rule_enforcement::{RuleEnforcement, topic_rules_feature};
 pub use safe_stop::{VoterContact, partitions_in_need};
+pub use topic_gate::{protection_of_records, standing_violation};
 pub use update_features::QuorumKind;

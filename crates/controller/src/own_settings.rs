@@ -4,8 +4,10 @@
 use std::time::Duration;
 
 use dohle_config::property::{Scope, own_setting};
-use dohle_config::{BACKUP_TOPICS, ServerConfig, SettingError, Value};
+use dohle_config::{BACKUP_TOPICS, ServerConfig, SettingError, Value, is_topic_rule};
 use dohle_metadata::{ConfigResource, Image, features};
+
+use crate::rule_enforcement::RuleEnforcement;
 
 /// Why a dynamic setting that Apache Kafka lacks cannot be stored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -16,6 +18,17 @@ pub enum OwnSettingError {
          `kafka-features upgrade --feature dohle.version=1`."
     )]
     Level(&'static str),
+    /// A node would ignore a rule for topics.
+    #[error(
+        "Rules for topics cannot be set yet, because node {0} would not enforce them: it runs Apache Kafka or an earlier \
+         release, or has not registered since its upgrade. Upgrade it, or unregister it if it is gone."
+    )]
+    NotEnforced(i32),
+    /// No controller has registered, as those of Apache Kafka do not before `metadata.version` 3.7.
+    #[error(
+        "Rules for topics cannot be set yet, because no controller has registered that would enforce them."
+    )]
+    NoEnforcer,
     /// The value is invalid, with a message like Kafka's.
     #[error(transparent)]
     Value(SettingError),
@@ -46,6 +59,11 @@ pub fn check_own_setting(
         return Ok(());
     };
 
+    // Unlike a level, which cannot be lowered, rules can be removed again.
+    if is_topic_rule(name) {
+        return check_enforcement(image, &[]);
+    }
+
     // The selection has to precede the first backup, and has no effect before all nodes know it.
     if !features::has_dohle_state(image) && property.name != BACKUP_TOPICS {
         return Err(OwnSettingError::Level(property.name));
@@ -55,6 +73,18 @@ pub fn check_own_setting(
         .parse(value)
         .map(drop)
         .map_err(OwnSettingError::Value)
+}
+
+/// Checks that all nodes would enforce a new rule for topics. Without `voters`, the registered controllers count.
+pub(crate) fn check_enforcement(image: &Image, voters: &[i32]) -> Result<(), OwnSettingError> {
+    if image.controllers().next().is_none() {
+        return Err(OwnSettingError::NoEnforcer);
+    }
+
+    let lacking = RuleEnforcement::of(image, voters)
+        .nodes_without_support()
+        .next();
+    lacking.map_or(Ok(()), |id| Err(OwnSettingError::NotEnforced(id)))
 }
 
 /// The value of `safe.shutdown.timeout.ms`. `None` if a node stops without asking.

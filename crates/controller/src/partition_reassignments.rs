@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use dohle_config::TopicState;
 use dohle_metadata::{PartitionImage, TopicImage};
 use dohle_model::{BrokerId, PartitionIndex};
 use dohle_protocol::ErrorCode;
@@ -21,6 +22,7 @@ use crate::decision::{ApiError, Context, Decision, RECORDS_MAX, TOO_MANY_RECORDS
 use crate::leadership::allowed_election;
 use crate::new_partition::check_replicas;
 use crate::partition_change::{Assignment, PartitionChange};
+use crate::topic_gate::{self, Origin};
 
 /// Starts, changes or cancels all reassignments of a request that are possible. Each partition has its own result.
 pub(crate) fn alter_partition_reassignments(
@@ -107,7 +109,7 @@ pub(crate) fn is_in_progress(partition: &PartitionImage) -> bool {
     !partition.adding_replicas.is_empty() || !partition.removing_replicas.is_empty()
 }
 
-pub(crate) fn reassign(
+fn reassign(
     context: &Context<'_>,
     topic: &TopicImage,
     index: PartitionIndex,
@@ -126,6 +128,21 @@ pub(crate) fn reassign(
                 target.len()
             ),
         ));
+    }
+
+    if factor != target.len() {
+        let overrides = context.image.topic_overrides(&topic.name);
+        let with = |replicas| TopicState {
+            replicas,
+            ..topic_gate::state_of(topic, &overrides)
+        };
+        topic_gate::check(
+            context.config,
+            Origin::Client,
+            &topic.name,
+            Some(&with(factor)),
+            Some(&with(target.len())),
+        )?;
     }
 
     let current: BTreeSet<BrokerId> = partition.replicas.iter().copied().collect();
@@ -159,7 +176,7 @@ pub(crate) fn reassign(
 }
 
 /// The number of replicas of a partition after completion of any reassignment in progress.
-fn replication_factor(partition: &PartitionImage) -> usize {
+pub(crate) fn replication_factor(partition: &PartitionImage) -> usize {
     let replicas = partition.replicas.iter();
     let adding = partition.adding_replicas.iter();
     let all: BTreeSet<BrokerId> = replicas.chain(adding).copied().collect();

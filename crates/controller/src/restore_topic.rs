@@ -16,6 +16,7 @@ use crate::mirrors::narrow_grants;
 use crate::mutation_quota::MutationQuota;
 use crate::partition_budget::Headroom;
 use crate::rebuild::await_first_election;
+use crate::topic_gate::Origin;
 
 /// Creates the topic, with the same checks as CreateTopics.
 pub(crate) fn restore_topic(
@@ -83,7 +84,7 @@ fn try_restore(
         configs: configs.collect(),
     };
 
-    let mut topic = NewTopic::decide(context, &topic)?;
+    let mut topic = NewTopic::decide(context, &topic, Origin::Restore)?;
     topic.admit(quota, headroom)?;
 
     for record in &mut topic.records {

@@ -24,4 +24,5 @@ mod recovery;
 mod registration;
 mod safe_stop;
 mod tiering;
+mod topic_rules;
 mod update_features;

@@ -125,6 +125,7 @@ requests! {
     DescribeRebalances DescribeRebalancesRequest,
     DescribeShareGroupOffsets DescribeShareGroupOffsetsRequest,
     DescribeStrayPartitions DescribeStrayPartitionsRequest,
+    DescribeTopicRules DescribeTopicRulesRequest,
     DescribeTopicPartitions DescribeTopicPartitionsRequest,
     DescribeTraffic DescribeTrafficRequest,
     DescribeTransactions DescribeTransactionsRequest,

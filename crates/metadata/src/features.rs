@@ -142,6 +142,10 @@ pub const RETAINS_DELETES: (&str, FeatureRange) =
 pub const REPORTS_LOGS: (&str, FeatureRange) =
     ("dohle.reports.logs", FeatureRange { min: 0, max: 1 });
 
+/// Marks the registration of a node that enforces the rules for topics. Its highest level is the digest of the rules in
+/// its file, so that nodes with other files can be told apart.
+pub const TOPIC_RULES: &str = "dohle.topic.rules";
+
 /// Marks the registration of a controller that was adopted from Apache Kafka and can still return to it. Its other
 /// ranges are those of that Apache Kafka.
 pub const WAY_BACK: (&str, FeatureRange) = ("dohle.way.back", FeatureRange { min: 0, max: 1 });

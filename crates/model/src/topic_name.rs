@@ -73,6 +73,30 @@ impl TopicName {
             "__consumer_offsets" | "__transaction_state" | "__share_group_state"
         )
     }
+
+    /// Whether Kafka Streams gives such a name to a repartition topic, whose records it deletes once it has read them.
+    #[must_use]
+    pub fn is_of_repartitioning(&self) -> bool {
+        const ENDS: [&str; 3] = [
+            "-repartition",
+            "-subscription-registration-topic",
+            "-subscription-response-topic",
+        ];
+        const JOINS: [&str; 2] = [
+            "-KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION",
+            "-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE",
+        ];
+
+        let numbered = self
+            .0
+            .strip_suffix("-topic")
+            .and_then(|rest| rest.rsplit_once('-'));
+        let is_of_join = numbered.is_some_and(|(name, number)| {
+            number.parse::<u64>().is_ok() && JOINS.iter().any(|end| name.ends_with(end))
+        });
+
+        is_of_join || ENDS.iter().any(|end| self.0.ends_with(end))
+    }
 }
 
 /// Returns the form in which colliding names are equal: metric names do not distinguish `.` from `_`.

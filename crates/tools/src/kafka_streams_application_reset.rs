@@ -363,25 +363,7 @@ impl Reset<'_> {
 
 /// Whether Kafka Streams gives such a name to a topic of an application.
 pub(crate) fn is_internal(topic: &str, application: &str) -> bool {
-    const ENDS: [&str; 4] = [
-        "-changelog",
-        "-repartition",
-        "-subscription-registration-topic",
-        "-subscription-response-topic",
-    ];
-
-    const JOINS: [&str; 2] = [
-        "-KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION",
-        "-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE",
-    ];
-
-    let numbered = topic
-        .strip_suffix("-topic")
-        .and_then(|rest| rest.rsplit_once('-'));
-    let is_of_join = numbered.is_some_and(|(name, number)| {
-        number.parse::<u64>().is_ok() && JOINS.iter().any(|end| name.ends_with(end))
-    });
-
     topic.starts_with(&format!("{application}-"))
-        && (is_of_join || ENDS.iter().any(|end| topic.ends_with(end)))
+        && (topic.ends_with("-changelog")
+            || dohle_model::TopicName::from(topic).is_of_repartitioning())
 }

@@ -195,6 +195,8 @@ async fn validate(
         Some(error) if error.is_authorization_failure() => {
             warn("Without Create on the topic, its settings are not checked.")
         }
+        // The rules for topics are checked after the settings, and do not apply to a recovery.
+        Some(error) if error.code() == Some(dohle_protocol::ErrorCode::PolicyViolation) => {}
         Some(error) => return Err(error.into()),
         None => {}
     }

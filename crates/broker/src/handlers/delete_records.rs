@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dohle_controller::protection_of_records;
 use dohle_model::{Offset, PartitionIndex, TopicName};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::delete_records_response::{
@@ -113,6 +114,12 @@ fn find(
 
     if topic.is_internal() {
         return Err(ErrorCode::InvalidTopicException);
+    }
+
+    // The response has no room for the reason.
+    if let Some(rule) = protection_of_records(&context.broker.effective.load(), topic) {
+        tracing::info!(%topic, partition = index.0, rule, "refused to delete the records of a protected topic");
+        return Err(ErrorCode::PolicyViolation);
     }
 
     context.partition(topic.as_str(), index)

@@ -178,14 +178,12 @@ impl TopicCreation {
             }),
         };
 
-        self.create(
-            self.unmirrored(names)
-                .into_iter()
-                .filter_map(topic)
-                .collect(),
-            client,
-            None,
-        );
+        let topics = self.unmirrored(names).into_iter().filter_map(topic);
+        let (internal, others) =
+            topics.partition(|it| TopicName::from(it.name.as_str()).is_internal());
+
+        self.create(internal, None, None);
+        self.create(others, client, None);
     }
 
     /// Leaves out the names that a mirror includes. A reader may ask for a topic before the mirror has created it, and

@@ -819,6 +819,7 @@ fn registration(context: &NodeContext, options: &BrokerOptions) -> BrokerRegistr
         features::READABLE_RECORDS,
         features::RETAINS_DELETES,
         features::REPORTS_LOGS,
+        dohle_controller::topic_rules_feature(config),
     ]
     .into_iter()
     .chain(context.bucket.is_some().then_some(features::REMOTE_STORAGE))

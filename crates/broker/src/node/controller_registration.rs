@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use dohle_config::ServerConfig;
+use dohle_controller::topic_rules_feature;
 use dohle_metadata::features::{self, COMBINED_NODE, READABLE_RECORDS, WAY_BACK};
 use dohle_metadata::{FeatureRange, Image};
 use dohle_protocol::ErrorCode;
@@ -21,7 +23,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The registration of this process. `endpoints` are its advertised listeners for controllers.
 pub(crate) fn registration(
-    node_id: i32,
+    config: &ServerConfig,
     randomness: &dyn Randomness,
     endpoints: &[BrokerListener],
 ) -> ControllerRegistrationRequest {
@@ -33,12 +35,12 @@ pub(crate) fn registration(
     };
 
     ControllerRegistrationRequest {
-        controller_id: node_id,
+        controller_id: config.node_id.0,
         incarnation_id: randomness.uuid(),
         listeners: endpoints.iter().map(listener).collect(),
         features: features::SUPPORTED
             .into_iter()
-            .chain([READABLE_RECORDS])
+            .chain([READABLE_RECORDS, topic_rules_feature(config)])
             .map(feature)
             .collect(),
         ..Default::default()
@@ -50,15 +52,15 @@ pub(crate) fn registration(
 pub(crate) fn with_way_back(
     registration: ControllerRegistrationRequest,
     way_back: Option<&WayBack>,
-    is_broker: bool,
+    config: &ServerConfig,
 ) -> ControllerRegistrationRequest {
     let Some(way_back) = way_back else {
         return registration;
     };
 
-    let marks = [READABLE_RECORDS, WAY_BACK]
+    let marks = [READABLE_RECORDS, WAY_BACK, topic_rules_feature(config)]
         .into_iter()
-        .chain(is_broker.then_some(COMBINED_NODE));
+        .chain(config.roles.broker.then_some(COMBINED_NODE));
     let features = way_back
         .supported_features()
         .into_iter()

@@ -118,7 +118,7 @@ impl ControllerRole {
 
         let configured_host = voter_host(config);
         let registration = registration(
-            config.node_id.0,
+            config,
             &*environment.randomness,
             &listeners.registered(&configured_host),
         );
@@ -198,11 +198,7 @@ impl ControllerRole {
         }
 
         let runtime = &environment.control_runtime;
-        let registration = with_way_back(
-            registration,
-            quorum.service().way_back(),
-            config.roles.broker,
-        );
+        let registration = with_way_back(registration, quorum.service().way_back(), config);
         let incarnation_id = registration.incarnation_id;
 
         tasks.spawn_on(

@@ -126,6 +126,17 @@ pub enum Finding {
         /// The other topics with `flush.messages=1`.
         synced: Vec<String>,
     },
+    /// The cluster has rules for topics, but these nodes run Apache Kafka or an earlier release.
+    TopicRulesIgnored(Vec<i32>),
+    /// The files of these nodes have other rules for topics than those of most nodes.
+    TopicRulesDiffer(Vec<i32>),
+    /// Some topics break a rule, which may be newer than they are.
+    TopicRulesBroken {
+        /// The names of the topics.
+        topics: Vec<String>,
+        /// How the first one breaks which rule.
+        example: String,
+    },
     /// A broker is up, but may have stuck transactions that it has not reported.
     TransactionsUnknown {
         /// The id of the broker.
@@ -263,6 +274,9 @@ impl Finding {
             Self::DependsOnOneRack(_) => FindingCode::RacksTooFew,
             Self::UnreplicatedInternalTopics(_) => FindingCode::InternalTopicUnreplicated,
             Self::UnsyncedInternalTopics { .. } => FindingCode::InternalTopicUnsynced,
+            Self::TopicRulesIgnored(_) => FindingCode::TopicRulesIgnored,
+            Self::TopicRulesDiffer(_) => FindingCode::TopicRulesDiffer,
+            Self::TopicRulesBroken { .. } => FindingCode::TopicRulesBroken,
             Self::TransactionsHanging(_) => FindingCode::TransactionHanging,
             Self::TransactionsUnknown { .. } => FindingCode::TransactionsUnknown,
             Self::TransactionsStuck(_) => FindingCode::TransactionStuck,
@@ -293,6 +307,8 @@ impl Finding {
             | Self::ControllersWithoutVote { .. }
             | Self::ReplicasOffline(_)
             | Self::StrayTopics(_)
+            | Self::TopicRulesIgnored(_)
+            | Self::TopicRulesDiffer(_)
             | Self::TooFewBrokers { .. } => Subject::Cluster,
             Self::BrokerDown { broker, .. }
             | Self::ReportMissing { broker, .. }
@@ -313,6 +329,7 @@ impl Finding {
                 }
             }
             Self::UnreplicatedInternalTopics(topics)
+            | Self::TopicRulesBroken { topics, .. }
             | Self::UnsyncedInternalTopics {
                 internal: topics, ..
             } => Subject::Topics(topics),
@@ -411,6 +428,16 @@ impl Finding {
             Self::UnsyncedInternalTopics { .. } => {
                 "A power cut of all replicas keeps the records, but can take the latest offsets, transactions and \
                  acknowledgements. Set log.flush.interval.messages=1 on the brokers."
+            }
+            Self::TopicRulesIgnored(_) => {
+                "Clients can break the rules through these nodes. Upgrade them, or remove the settings topic.rules.*."
+            }
+            Self::TopicRulesDiffer(_) => {
+                "Which rules hold depends on the node that decides. Give all files the same topic.rules.*, and restart \
+                 the nodes whose files have changed."
+            }
+            Self::TopicRulesBroken { .. } => {
+                "These topics work as before. Change them, or add a set of rules for their prefix."
             }
             Self::TransactionsHanging(_) => {
                 "No coordinator will end them, so consumers with read_committed wait until you abort them. \
@@ -606,6 +633,27 @@ impl fmt::Display for Finding {
                     f,
                     "internal topics with only one replica: {}",
                     topics.join(", ")
+                )
+            }
+            Self::TopicRulesIgnored(nodes) => {
+                write!(
+                    f,
+                    "the rules for topics are not enforced by {}",
+                    named("node", nodes)
+                )
+            }
+            Self::TopicRulesDiffer(nodes) => {
+                write!(
+                    f,
+                    "the rules for topics are not the same in all files: they differ on {}",
+                    named("node", nodes)
+                )
+            }
+            Self::TopicRulesBroken { topics, example } => {
+                write!(
+                    f,
+                    "rules are broken by {}: {example}",
+                    named("topic", topics)
                 )
             }
             Self::UnsyncedInternalTopics { internal, synced } => {

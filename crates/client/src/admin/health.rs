@@ -93,6 +93,8 @@ pub struct ClusterHealth {
     pub damage: ClusterDamage,
     /// What needs a certain number of brokers and has not been done yet.
     pub requirements: BTreeSet<BrokerRequirement>,
+    /// The topics that break a rule, and the nodes that would not enforce one.
+    pub topic_rules: Vec<Finding>,
     /// The troubles of applications. Empty until [`Admin::examine_applications`] has added them.
     pub applications: Vec<Finding>,
     /// What the client may not see.
@@ -209,7 +211,8 @@ enum Detail {
 }
 
 impl Admin {
-    /// Asks each broker once, with nine requests, and one more for streams groups that are not ready.
+    /// Asks each broker once, with nine requests, and one more for streams groups that are not ready. One broker is
+    /// asked about the rules for topics.
     /// Watches the transactions that are ending for up to five seconds.
     /// Reports the brokers that do not answer, and fails only if the first one does not.
     pub async fn describe_health(&self) -> Result<ClusterHealth, ClientError> {
@@ -342,9 +345,12 @@ impl Admin {
             mirrors: Mirrors::merge(mirrors),
             damage,
             requirements,
+            topic_rules: Vec::new(),
             applications: Vec::new(),
             hidden,
         };
+
+        health.topic_rules = admin.findings_of_topic_rules(&health).await;
 
         admin
             .examine_share_groups(&mut health, has_share_groups, detail)

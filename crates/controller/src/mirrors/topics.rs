@@ -22,6 +22,7 @@ use crate::create_topics::NewTopic;
 use crate::decision::{ApiError, Context, RECORDS_MAX};
 use crate::partition_budget::Headroom;
 use crate::replica_placement::candidates;
+use crate::topic_gate::Origin;
 
 /// The highest base epoch. A rebuild of the quorum jumps above the epochs of all topics, so a source must not be able
 /// to use them up.
@@ -186,7 +187,7 @@ fn create(
 
     let NewTopic {
         id, mut records, ..
-    } = NewTopic::decide(context, &creatable)?;
+    } = NewTopic::decide(context, &creatable, Origin::Mirror)?;
     for record in &mut records {
         if let MetadataRecord::Partition(partition) = record {
             partition.leader_epoch = entry.base_epoch.0;
@@ -223,7 +224,7 @@ pub(super) fn grow(
         count: copied.partition_count,
         assignments: None,
     };
-    let records = new_partitions(context, &asked, RECORDS_MAX)?;
+    let records = new_partitions(context, &asked, Origin::Mirror, RECORDS_MAX)?;
     headroom.check(&records)?;
 
     Ok(records)

@@ -149,6 +149,7 @@ impl ClusterHealth {
                 .map(Finding::ControllerSilent),
         );
         findings.extend(self.controllers_without_vote());
+        findings.extend(self.topic_rules.iter().cloned());
 
         let is_down = |id: &i32| liveness.condition(*id) == BrokerCondition::Down;
         let stalled = self.affected(|it| {

@@ -91,6 +91,8 @@ finding_codes! {
     ReplicaOffline = "replica-offline", Warning, Fails;
     ClockAhead = "clock-ahead", Warning, Fails;
     ClockBehind = "clock-behind", Warning, Fails;
+    TopicRulesIgnored = "topic-rules-ignored", Warning, Fails;
+    TopicRulesDiffer = "topic-rules-differ", Warning, Fails;
     TooFewBrokers = "too-few-brokers", Critical, FailsAndWaits;
     BrokersCordoned = "brokers-cordoned", Critical, Fails;
     TransactionStuck = "transaction-stuck", Critical, FailsAndWaits;
@@ -125,6 +127,7 @@ finding_codes! {
     RacksTooFew = "racks-too-few", Note, None;
     InternalTopicUnreplicated = "internal-topic-unreplicated", Note, None;
     InternalTopicUnsynced = "internal-topic-unsynced", Note, None;
+    TopicRulesBroken = "topic-rules-broken", Note, None;
     RecordsSetAside = "records-set-aside", Note, None;
     StrayTopics = "stray-topics", Note, None;
     DeadLetterTopicWrong = "dead-letter-topic-wrong", Note, None;

@@ -15,6 +15,9 @@ use crate::ui::{self, Emphasis, Page};
 
 const ONLY_COMPACTED: &str =
     "Records can be deleted only if the topic's cleanup.policy includes delete.";
+/// The response has no message. The page has checked `cleanup.policy` already, if the viewer may see it.
+const PROTECTED: &str = "The records cannot be deleted: the rule topic.rules.protected, or that of the topic's prefix, \
+    is true, or the topic's cleanup.policy does not include delete.";
 
 pub(super) struct RecordDeletion {
     topic: String,
@@ -68,7 +71,7 @@ fn reviewed_offsets(subject: &str) -> Option<BTreeMap<i32, i64>> {
 
 fn refusal(error: ClientError) -> PageError {
     match error.code() {
-        Some(ErrorCode::PolicyViolation) => PageError::invalid(ONLY_COMPACTED),
+        Some(ErrorCode::PolicyViolation) => PageError::invalid(PROTECTED),
         _ => PageError::from(error).needing("Delete on the topic"),
     }
 }
