@@ -69,7 +69,8 @@ fn forwarded<Q: Request>(treatment: &Treatment) -> Q {
 /// The response to a request that an error has hit as a whole.
 fn refused<Q: Request>(treatment: Treatment, version: i16) -> Q::Response {
     assert_eq!(treatment.forwarded, None);
-    let response = treatment.refusal.unwrap()(None).unwrap();
+    let respond = treatment.refusal.unwrap();
+    let response = respond(None).unwrap();
     decode_response::<Q>(&response, version).unwrap()
 }
 
@@ -168,7 +169,8 @@ fn each_topic_gets_its_own_error_and_the_rest_is_carried_out() {
     let mut answer = Writer::new();
     encode_response_header(&mut answer, ApiKey::Produce, 9, 7);
     rest.refusal(ErrorCode::None, 9).encode(&mut answer, 9);
-    let response = treatment.refusal.unwrap()(Some(answer.into_bytes())).unwrap();
+    let respond = treatment.refusal.unwrap();
+    let response = respond(Some(answer.into_bytes())).unwrap();
 
     let response = decode_response::<ProduceRequest>(&response, 9).unwrap();
     let results = response
