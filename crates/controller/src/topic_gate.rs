@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 
 use dohle_config::{ServerConfig, TopicState, Violation};
-use dohle_protocol::mirrors::MirrorState;
 use dohle_metadata::{Image, TopicImage};
 use dohle_model::TopicName;
 use dohle_protocol::ErrorCode;
+use dohle_protocol::mirrors::MirrorState;
 
 use crate::decision::{ApiError, Requester};
 use crate::partition_reassignments::replication_factor;

@@ -42,13 +42,13 @@ impl Schema {
         references: &[Reference<'_>],
         strictness: Strictness,
     ) -> Result<Self, SchemaError> {
-        if text.trim().is_empty() && strictness == Strictness::New {
+        if text.trim().is_empty() && strictness != Strictness::Stored {
             return Err(SchemaError::Invalid("the schema is empty".to_owned()));
         }
 
         let schema = linker::link(text, references)?;
 
-        if strictness == Strictness::New {
+        if strictness != Strictness::Stored {
             validation::check(&schema)?;
             schema.check_printed_texts()?;
         }
@@ -87,9 +87,23 @@ impl Schema {
     /// sent. `None` if no index depends on that.
     #[must_use]
     pub fn folded_text(&self) -> Option<String> {
+        self.declares_shifting_entry()
+            .then(|| printer::print(self, OWN_FILE, Style::Folded))
+    }
+
+    /// The canonical text with a `map<>` for each map, because parsers like `protoc` refuse a declared entry. `None` if
+    /// the canonical text has none. Check [its indexes](Self::has_indexes_of), which depend on the order of the fields.
+    #[must_use]
+    pub fn source_text(&self) -> Option<String> {
+        self.declares_shifting_entry()
+            .then(|| printer::print(self, OWN_FILE, Style::Source))
+    }
+
+    /// Whether the schema declares the entry of a map before another message, as serializers send it.
+    #[must_use]
+    pub fn declares_shifting_entry(&self) -> bool {
         let mut own = self.messages.iter().filter(|it| it.file == OWN_FILE);
-        let is_changed = own.any(|it| it.shifts_indexes && !it.is_implicit);
-        is_changed.then(|| printer::print(self, OWN_FILE, Style::Folded))
+        own.any(|it| it.shifts_indexes && !it.is_implicit)
     }
 
     /// Whether the schema came as a descriptor, and not as text.

@@ -51,6 +51,8 @@ pub struct Reference<'a> {
 pub enum Strictness {
     /// A client wants to register the schema, so it must keep the rules that Confluent's parsers have.
     New,
+    /// Like `New`, but the default of an Avro field need not fit its type. Confluent demands that only to normalize it.
+    NewWithAnyDefaults,
     /// A registry has accepted the schema already. The parser accepts whatever it can understand.
     Stored,
 }

@@ -8,12 +8,20 @@ use dohle_metadata::features::TOPIC_RULES;
 use dohle_model::{TopicName, Uuid};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::alter_configs_request::AlterConfigsResource as LegacyResource;
-use dohle_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
+use dohle_protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
 use dohle_protocol::messages::controller_registration_request::Feature;
 use dohle_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use dohle_protocol::messages::create_topics_request::CreatableTopic;
-use dohle_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use dohle_protocol::messages::{AlterConfigsRequest, AlterPartitionReassignmentsRequest, ControllerRegistrationRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, IncrementalAlterConfigsRequest};
+use dohle_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use dohle_protocol::messages::{
+    AlterConfigsRequest, AlterPartitionReassignmentsRequest, ControllerRegistrationRequest,
+    CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest,
+    IncrementalAlterConfigsRequest,
+};
 use dohle_security::{ClientIdentity, Principal};
 
 use super::cluster::{Cluster, feature, new_topic, registration, with_configs};
@@ -29,11 +37,11 @@ const DONE: Outcome = (0, None);
 fn client() -> Requester {
     Requester::Client {
         client: ClientIdentity {
-        principal: Principal::anonymous(),
-        address: Ipv4Addr::LOCALHOST.into(),
-        client_id: None,
-        knows_quota_errors: true,
-    },
+            principal: Principal::anonymous(),
+            address: Ipv4Addr::LOCALHOST.into(),
+            client_id: None,
+            knows_quota_errors: true,
+        },
         is_forwarded: true,
     }
 }
@@ -60,12 +68,14 @@ fn register_controller(cluster: &mut Cluster, controller_id: i32, digest: Option
         max_supported_version,
     });
 
-    cluster.controller.register_controller(&ControllerRegistrationRequest {
-        controller_id,
-        incarnation_id: Uuid([digest.map_or(0, |it| it.to_le_bytes()[0]); 16]),
-        features: mark.into_iter().collect(),
-        ..Default::default()
-    });
+    cluster
+        .controller
+        .register_controller(&ControllerRegistrationRequest {
+            controller_id,
+            incarnation_id: Uuid([digest.map_or(0, |it| it.to_le_bytes()[0]); 16]),
+            features: mark.into_iter().collect(),
+            ..Default::default()
+        });
     cluster.commit();
 }
 
@@ -89,7 +99,11 @@ fn alter(cluster: &mut Cluster, resource_type: i8, name: &str, changes: &[&str])
         validate_only: false,
     };
 
-    let result = cluster.controller.incremental_alter_configs(&request, &client()).responses.remove(0);
+    let result = cluster
+        .controller
+        .incremental_alter_configs(&request, &client())
+        .responses
+        .remove(0);
     cluster.commit();
     (result.error_code, result.error_message)
 }
@@ -101,7 +115,10 @@ fn with_rules(rules: &[&str]) -> Cluster {
 }
 
 fn effective(cluster: &Cluster) -> ServerConfig {
-    let (layers, _) = dohle_config::DynamicLayers::of_stored(cluster.committed.broker_overrides(None), Default::default());
+    let (layers, _) = dohle_config::DynamicLayers::of_stored(
+        cluster.committed.broker_overrides(None),
+        Default::default(),
+    );
     cluster.settings.config.with_layers(&layers).unwrap().0
 }
 
@@ -112,7 +129,11 @@ fn create(cluster: &mut Cluster, topic: CreatableTopic, validate_only: bool) -> 
         ..Default::default()
     };
 
-    let result = cluster.controller.create_topics(&request, &client(), cluster.now).topics.remove(0);
+    let result = cluster
+        .controller
+        .create_topics(&request, &client(), cluster.now)
+        .topics
+        .remove(0);
     cluster.commit();
     (result.error_code, result.error_message)
 }
@@ -127,7 +148,11 @@ fn grow(cluster: &mut Cluster, name: &str, count: i32) -> Outcome {
         ..Default::default()
     };
 
-    let result = cluster.controller.create_partitions(&request, &client(), cluster.now).results.remove(0);
+    let result = cluster
+        .controller
+        .create_partitions(&request, &client(), cluster.now)
+        .results
+        .remove(0);
     cluster.commit();
     (result.error_code, result.error_message)
 }
@@ -156,7 +181,11 @@ fn delete(cluster: &mut Cluster, name: &str) -> Outcome {
         ..Default::default()
     };
 
-    let result = cluster.controller.delete_topics(&request, &client(), cluster.now).responses.remove(0);
+    let result = cluster
+        .controller
+        .delete_topics(&request, &client(), cluster.now)
+        .responses
+        .remove(0);
     cluster.commit();
     (result.error_code, result.error_message)
 }
@@ -179,12 +208,19 @@ fn creation_is_judged_with_its_defaults_and_also_when_it_is_only_validated() {
     assert_eq!(create(&mut cluster, new_topic("a", 1, 3), false), DONE);
 
     let (code, _) = create(&mut cluster, new_topic("old", 1, 1), false);
-    assert_eq!(code, ErrorCode::TopicAlreadyExists.code(), "applications create their topics at each start");
+    assert_eq!(
+        code,
+        ErrorCode::TopicAlreadyExists.code(),
+        "applications create their topics at each start"
+    );
 }
 
 #[test]
 fn partitions_grow_up_to_the_limit_although_other_rules_are_broken() {
-    let mut cluster = with_rules(&["topic.rules.partitions.max=3", "topic.rules.replication.factor.min=2"]);
+    let mut cluster = with_rules(&[
+        "topic.rules.partitions.max=3",
+        "topic.rules.replication.factor.min=2",
+    ]);
 
     assert_refused(grow(&mut cluster, "old", 4), "at most 3");
     assert_eq!(grow(&mut cluster, "old", 3), DONE);
@@ -207,9 +243,18 @@ fn setting_cannot_be_changed_or_removed_against_a_rule() {
     let mut cluster = with_rules(&["topic.rules.config.retention.ms.max=1000"]);
 
     assert_eq!(alter(&mut cluster, TOPIC, "old", &["segment.ms=5"]), DONE);
-    assert_eq!(alter(&mut cluster, TOPIC, "old", &["retention.ms=2000"]), DONE);
-    assert_refused(alter(&mut cluster, TOPIC, "old", &["retention.ms=-1"]), "at most 1000");
-    assert_refused(alter(&mut cluster, TOPIC, "old", &["retention.ms"]), "by default");
+    assert_eq!(
+        alter(&mut cluster, TOPIC, "old", &["retention.ms=2000"]),
+        DONE
+    );
+    assert_refused(
+        alter(&mut cluster, TOPIC, "old", &["retention.ms=-1"]),
+        "at most 1000",
+    );
+    assert_refused(
+        alter(&mut cluster, TOPIC, "old", &["retention.ms"]),
+        "by default",
+    );
 
     let replacement = AlterConfigsRequest {
         resources: vec![LegacyResource {
@@ -219,39 +264,79 @@ fn setting_cannot_be_changed_or_removed_against_a_rule() {
         }],
         validate_only: true,
     };
-    let result = cluster.controller.alter_configs(&replacement, &client()).responses.remove(0);
+    let result = cluster
+        .controller
+        .alter_configs(&replacement, &client())
+        .responses
+        .remove(0);
     assert_refused((result.error_code, result.error_message), "by default");
 }
 
 #[test]
 fn protected_topic_is_deleted_only_after_its_rule() {
     let mut cluster = with_rules(&["topic.rules.protected=true"]);
-    assert_refused(delete(&mut cluster, "old"), "while topic.rules.protected is true");
+    assert_refused(
+        delete(&mut cluster, "old"),
+        "while topic.rules.protected is true",
+    );
 
     let config = effective(&cluster);
     assert!(protection_of_records(&config, &"app-counts-changelog".into()).is_some());
     assert!(protection_of_records(&config, &"app-counts-repartition".into()).is_none());
 
-    assert_eq!(alter(&mut cluster, BROKER, "", &["topic.rules.protected"]), DONE);
+    assert_eq!(
+        alter(&mut cluster, BROKER, "", &["topic.rules.protected"]),
+        DONE
+    );
     assert_eq!(delete(&mut cluster, "old"), DONE);
 }
 
 #[test]
 fn client_gains_no_exemption_by_a_name() {
-    let mut cluster = with_rules(&["topic.rules.partitions.max=3", "topic.rules.name.pattern=team-.*", "topic.rules.replication.factor.min=2"]);
+    let mut cluster = with_rules(&[
+        "topic.rules.partitions.max=3",
+        "topic.rules.name.pattern=team-.*",
+        "topic.rules.replication.factor.min=2",
+    ]);
 
-    assert_refused(create(&mut cluster, new_topic("__consumer_offsets", 50, 1), false), "topic.rules.");
-    assert_eq!(cluster.create(vec![new_topic("__consumer_offsets", 50, 1)])[0].error_code, 0);
+    assert_refused(
+        create(&mut cluster, new_topic("__consumer_offsets", 50, 1), false),
+        "topic.rules.",
+    );
+    assert_eq!(
+        cluster.create(vec![new_topic("__consumer_offsets", 50, 1)])[0].error_code,
+        0
+    );
     assert_eq!(grow(&mut cluster, "__consumer_offsets", 60), DONE);
 
     // A client chooses the name of a dead-letter topic, which a node creates.
-    assert_ne!(cluster.create(vec![new_topic("letters", 1, 2)])[0].error_code, 0);
+    assert_ne!(
+        cluster.create(vec![new_topic("letters", 1, 2)])[0].error_code,
+        0
+    );
 
-    let of_registry = |name, partitions, replicas| with_configs(new_topic(name, partitions, replicas), &[("cleanup.policy", Some("compact"))]);
-    assert_refused(create(&mut cluster, of_registry("_schemas", 2, 2), false), "name.pattern");
-    assert_refused(create(&mut cluster, of_registry("_schemas", 1, 1), false), "at least 2");
-    assert_eq!(create(&mut cluster, of_registry("_schemas", 1, 2), false), DONE);
-    assert_eq!(create(&mut cluster, of_registry("_schemas-guard", 1, 2), false), DONE);
+    let of_registry = |name, partitions, replicas| {
+        with_configs(
+            new_topic(name, partitions, replicas),
+            &[("cleanup.policy", Some("compact"))],
+        )
+    };
+    assert_refused(
+        create(&mut cluster, of_registry("_schemas", 2, 2), false),
+        "name.pattern",
+    );
+    assert_refused(
+        create(&mut cluster, of_registry("_schemas", 1, 1), false),
+        "at least 2",
+    );
+    assert_eq!(
+        create(&mut cluster, of_registry("_schemas", 1, 2), false),
+        DONE
+    );
+    assert_eq!(
+        create(&mut cluster, of_registry("_schemas-guard", 1, 2), false),
+        DONE
+    );
     assert_refused(grow(&mut cluster, "_schemas", 4), "at most 3");
 }
 
@@ -262,7 +347,12 @@ fn mirrors_and_restores_are_exempt() {
     let overrides = Default::default();
     let state = topic_gate::state_of(cluster.committed.topic("old").unwrap(), &overrides);
 
-    for (origin, is_allowed) in [(Origin::Client, false), (Origin::Node, false), (Origin::Mirror, true), (Origin::Restore, true)] {
+    for (origin, is_allowed) in [
+        (Origin::Client, false),
+        (Origin::Node, false),
+        (Origin::Mirror, true),
+        (Origin::Restore, true),
+    ] {
         let judged = topic_gate::check(&config, origin, &TopicName::from("a"), None, Some(&state));
         assert_eq!(judged.is_ok(), is_allowed, "{origin:?}");
     }
@@ -281,7 +371,11 @@ fn one_partition_with_too_few_replicas_breaks_the_rule_for_its_topic() {
 #[test]
 fn rule_is_refused_unless_it_is_sound_and_every_node_would_enforce_it() {
     let mut cluster = with_rules(&["topic.rules.partitions.max=3"]);
-    let mut refusal = |name, rule| alter(&mut cluster, BROKER, name, &[rule]).1.unwrap_or_default();
+    let mut refusal = |name, rule| {
+        alter(&mut cluster, BROKER, name, &[rule])
+            .1
+            .unwrap_or_default()
+    };
 
     assert!(refusal("", "topic.rules.partitions.min=4").contains("contradicts"));
     assert!(refusal("", "topic.rules.partitions=4").contains("no such rule"));
@@ -290,7 +384,10 @@ fn rule_is_refused_unless_it_is_sound_and_every_node_would_enforce_it() {
     register_controller(&mut cluster, 7, None);
     let (_, message) = alter(&mut cluster, BROKER, "", &["topic.rules.partitions.min=2"]);
     assert!(message.unwrap().contains("node 7 would not enforce"));
-    assert_eq!(alter(&mut cluster, BROKER, "", &["topic.rules.partitions.max"]), DONE);
+    assert_eq!(
+        alter(&mut cluster, BROKER, "", &["topic.rules.partitions.max"]),
+        DONE
+    );
 }
 
 #[test]

@@ -5,6 +5,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use super::reading::Filter;
+use super::request::ClientFamily;
 use super::{ApiRequest, settings};
 use crate::content::{Content, Digest, LookupForm, Metadata, Reference, digest};
 use crate::error::{ApiError, Code};
@@ -188,7 +189,7 @@ impl Candidate {
     /// Confluent's lookup finds a text wherever its messages stand, and Java looks up what it has printed anew. But a
     /// producer that counts in a descriptor would write indexes that mean other messages.
     pub(super) fn moves_in_lookup(&self, request: &ApiRequest) -> Moves {
-        if self.is_descriptor && !request.is_from_javascript {
+        if self.is_descriptor && request.client != ClientFamily::JavaScript {
             Moves::Differ
         } else {
             Moves::Match
@@ -201,11 +202,19 @@ impl Candidate {
         let is_ambiguous =
             matches!(&self.schema, Schema::Protobuf(model) if model.has_ambiguous_index());
 
-        if is_ambiguous && request.prints_fields_first {
+        let prints_fields_first = matches!(request.client, ClientFamily::Java | ClientFamily::Go);
+
+        if is_ambiguous && prints_fields_first {
             Moves::Match
         } else {
             Moves::Differ
         }
+    }
+
+    /// Whether the schema is a descriptor, or a text that has the entries of one.
+    pub(super) fn is_made_by_serializer(&self) -> bool {
+        self.is_descriptor
+            || matches!(&self.schema, Schema::Protobuf(model) if model.declares_shifting_entry())
     }
 
     /// Refuses the schema unless it keeps all rules, and refers only to live versions.
@@ -224,12 +233,13 @@ impl Candidate {
             return Err(Code::InvalidSchema.because("Empty schema: it declares nothing."));
         }
 
+        let strictness = match self.is_normalized {
+            true => Strictness::New,
+            false => Strictness::NewWithAnyDefaults,
+        };
+
         let dependencies = Dependencies::of(state, subject, &self.content)?;
-        dependencies.parse(
-            &self.content.type_name,
-            &self.original_text,
-            Strictness::New,
-        )?;
+        dependencies.parse(&self.content.type_name, &self.original_text, strictness)?;
 
         // It is of no use to store a text that later requests cannot read, such as one that has grown too large.
         dependencies
@@ -285,7 +295,29 @@ impl Candidate {
             self.choose(state, equal, LookupForm::Reduced, moves)
         };
 
-        with_text(&self.reduced_text()?).or_else(|| with_text(self.unfolded.as_ref()?))
+        // Confluent has given this sender the id of a text that counts otherwise. Its producers go on as before.
+        let with_other_entries = || {
+            let text = self
+                .unfolded
+                .clone()
+                .or_else(|| self.folded_by_confluent(state, subject))?;
+            with_text(&text).filter(|entry| state.is_inherited(entry.version))
+        };
+
+        with_text(&self.reduced_text()?).or_else(with_other_entries)
+    }
+
+    /// The reduced lookup text of a descriptor whose entries Confluent removes, because it normalizes the schema.
+    fn folded_by_confluent(&self, state: &State, subject: &Subject) -> Option<String> {
+        let folded = match &self.schema {
+            Schema::Protobuf(model) if self.is_normalized => model.folded_text()?,
+            _ => return None,
+        };
+
+        match self.parse(state, subject, &folded)? {
+            Schema::Protobuf(model) => Some(model.reduced_lookup_text()),
+            Schema::Avro(_) | Schema::Json(_) => None,
+        }
     }
 
     /// The version that a serializer means if it sends a file that its own one imports. It does so in the subject that
@@ -409,11 +441,11 @@ impl Candidate {
 
 /// Whether the sender of a Protobuf schema counts the entries of maps that it declares among its messages.
 fn counts_entries(request: &ApiRequest, is_descriptor: bool) -> Result<bool, ApiError> {
-    Ok(if is_descriptor {
-        !request.is_from_javascript
-    } else {
-        // Only Java declares them in a text.
-        !request.flag("normalize")?
+    Ok(match (request.client, is_descriptor) {
+        (ClientFamily::JavaScript, true) => false,
+        // Only Java declares them in a text. It normalizes a schema itself before it counts.
+        (ClientFamily::Java, true) | (_, false) => !request.flag("normalize")?,
+        (ClientFamily::Go | ClientFamily::Other, true) => true,
     })
 }
 

@@ -44,7 +44,7 @@ fn has_ambiguous_index(schema: &StoredSchema) -> bool {
 
     *schema.has_ambiguous_index.get_or_init(|| {
         let parsed = Schema::parse(SchemaType::Protobuf, text, &[], Strictness::Stored);
-        matches!(parsed, Ok(Schema::Protobuf(model)) if model.has_ambiguous_index())
+        matches!(parsed, Ok(Schema::Protobuf(model)) if model.has_ambiguous_index() || model.declares_shifting_entry())
     })
 }
 

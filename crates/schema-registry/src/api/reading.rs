@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use dohle_schemas::{Schema, SchemaType};
+use dohle_schemas::{Schema, SchemaType, Strictness};
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
+use super::request::ClientFamily;
 use super::{ApiRequest, Decided, settings};
 use crate::content::{Content, Reference};
 use crate::error::{ApiError, Code};
@@ -174,6 +175,11 @@ pub(super) fn formatted_text(
             Schema::Protobuf(schema) => Ok(Some(schema.serialized())),
             Schema::Avro(_) | Schema::Json(_) => Ok(None),
         },
+        (None | Some("default"), Some(SchemaType::Protobuf))
+            if request.client == ClientFamily::Go && content.text.contains("map_entry") =>
+        {
+            Ok(text_for_go(&parse()?))
+        }
         // Each format belongs to one type, and leaves the others as they are.
         (None | Some("default" | "serialized"), _) => Ok(None),
         (Some("resolved"), schema_type)
@@ -185,6 +191,18 @@ pub(super) fn formatted_text(
             "format={format:.50} for this schema"
         ))),
     }
+}
+
+/// Go's deserializer parses the text as `protoc` does. So it refuses a declared entry, and counts that of a `map<>`.
+/// `None` if the stored text declares none, or if a `map<>` would give a message another index.
+fn text_for_go(schema: &Schema) -> Option<String> {
+    let Schema::Protobuf(stored) = schema else {
+        return None;
+    };
+
+    let text = stored.source_text()?;
+    let parsed = Schema::parse(SchemaType::Protobuf, &text, &[], Strictness::Stored);
+    matches!(parsed, Ok(Schema::Protobuf(source)) if source.has_indexes_of(stored)).then_some(text)
 }
 
 pub(super) fn contexts(state: &State, request: &ApiRequest) -> Decided {

@@ -45,7 +45,7 @@ pub(super) fn register(state: &State, request: &ApiRequest, subject: &Subject) -
     // The producers of a former registry keep their ids. Elsewhere, a new option must not be dropped in silence.
     let inherited = || {
         let found = candidate.find_as_confluent(state, subject, Filter::Live, moves)?;
-        (candidate.is_descriptor && state.is_inherited(found.version)).then_some(found)
+        (candidate.is_made_by_serializer() && state.is_inherited(found.version)).then_some(found)
     };
     let known = candidate
         .find(state, subject, Filter::Live, moves)

@@ -20,15 +20,22 @@ const UNSUPPORTED: [&str; 6] = [
     "ruleType",
 ];
 
+/// The language of the caller. Confluent's clients differ in how they print and count the messages of Protobuf.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ClientFamily {
+    Java,
+    JavaScript,
+    Go,
+    /// Python, and all that are not known.
+    Other,
+}
+
 #[derive(Debug)]
 pub(crate) struct ApiRequest {
     pub(crate) method: Method,
     /// The context of subjects that name none. A path may begin with `/contexts/NAME`.
     pub(super) context: String,
-    /// Whether the caller is Confluent's client for JavaScript.
-    pub(super) is_from_javascript: bool,
-    /// Whether the caller is a client for Java or Go, which prints the fields of a message before its nested messages.
-    pub(super) prints_fields_first: bool,
+    pub(super) client: ClientFamily,
     segments: Vec<String>,
     parameters: Vec<(String, String)>,
     body: Bytes,
@@ -67,8 +74,7 @@ impl ApiRequest {
         Ok(Self {
             method,
             context,
-            is_from_javascript: false,
-            prints_fields_first: false,
+            client: ClientFamily::Other,
             segments,
             parameters,
             body,
@@ -84,11 +90,17 @@ impl ApiRequest {
         let client = header("confluent-client-version");
         let agent = header("user-agent");
 
-        Self {
-            is_from_javascript: client.starts_with("javascript/") || agent.starts_with("axios/"),
-            prints_fields_first: agent.contains("Java/") || agent.starts_with("Go-http-client/"),
-            ..self
-        }
+        let client = if client.starts_with("javascript/") || agent.starts_with("axios/") {
+            ClientFamily::JavaScript
+        } else if agent.contains("Java/") {
+            ClientFamily::Java
+        } else if agent.starts_with("Go-http-client/") {
+            ClientFamily::Go
+        } else {
+            ClientFamily::Other
+        };
+
+        Self { client, ..self }
     }
 
     pub(crate) fn segments(&self) -> Vec<&str> {

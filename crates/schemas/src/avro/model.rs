@@ -135,7 +135,7 @@ pub struct Field {
     pub name: String,
     /// The index of the field's type.
     pub type_index: usize,
-    /// The field's default, unless a stored schema has one that does not fit the type.
+    /// The field's default, unless it does not fit the type.
     pub default: Option<DefaultValue>,
     pub(super) written_default: Option<Json>,
     pub(super) doc: Option<String>,

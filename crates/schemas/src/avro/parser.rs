@@ -208,7 +208,7 @@ impl<'a> Parser<'a> {
             return Ok(index);
         }
 
-        if self.strictness == Strictness::New {
+        if self.strictness != Strictness::Stored {
             return Err(SchemaError::UndefinedType(name.to_owned()));
         }
 
@@ -515,7 +515,8 @@ impl<'a> Parser<'a> {
             }
         };
 
-        self.demand(value.is_some(), || {
+        let is_accepted = value.is_some() || self.strictness == Strictness::NewWithAnyDefaults;
+        self.demand(is_accepted, || {
             let type_name = &self.definition(type_index).name;
             format!(
                 "the default {:.100} of the field {path} does not fit its type {type_name}",

@@ -89,7 +89,7 @@ impl<'a> Loader<'a> {
         expected: &str,
         scope: Scope,
     ) -> Result<(), SchemaError> {
-        if scope.strictness == Strictness::New {
+        if scope.strictness != Strictness::Stored {
             return Err(SchemaError::Invalid(format!(
                 "{} must be {expected}",
                 pointer(&self.path)
@@ -167,7 +167,7 @@ impl<'a> Loader<'a> {
             "items"
                 if has_list
                     && scope.draft == Draft::V2020
-                    && scope.strictness == Strictness::New =>
+                    && scope.strictness != Strictness::Stored =>
             {
                 Err(Refusal::Expected(
                     "a schema, because draft 2020-12 has prefixItems for a list",
@@ -349,7 +349,7 @@ fn plain_keyword(node: &mut Node, keyword: Keyword<'_>) -> Result<(), Refusal> {
             node.multiple_of = Some(divisor.ok_or(Refusal::Expected("a number above 0"))?);
         }
         "$schema" | "$id" | "$anchor" | "$dynamicAnchor" | "title" | "description" | "format" => {
-            if scope.strictness == Strictness::New {
+            if scope.strictness != Strictness::Stored {
                 text(value)?;
             }
         }

@@ -82,7 +82,7 @@ pub(super) fn load(
 ) -> Result<Model, SchemaError> {
     match read(document, references, strictness, Definitions::All) {
         // Confluent's registry never looks at a definition that nothing uses.
-        Err(SchemaError::Invalid(_)) if strictness == Strictness::New => {
+        Err(SchemaError::Invalid(_)) if strictness != Strictness::Stored => {
             read(document, references, Strictness::New, Definitions::Used)?;
             read(document, references, Strictness::Stored, Definitions::All)
         }
@@ -282,7 +282,7 @@ impl<'a> Loader<'a> {
             let target = found
                 .map(|(value, scope)| self.subschema(value, scope))
                 .transpose()?;
-            if target.is_none() && scope.strictness == Strictness::New {
+            if target.is_none() && scope.strictness != Strictness::Stored {
                 return Err(dangling(address, resource.is_none()));
             }
 
@@ -388,7 +388,7 @@ fn declared_draft(value: &Json, outer: Scope) -> Result<Draft, SchemaError> {
 
     Ok(match name {
         "draft-00" | "draft-01" | "draft-02" | "draft-03"
-            if outer.strictness == Strictness::New =>
+            if outer.strictness != Strictness::Stored =>
         {
             let supported = "use draft 4, 6, 7, 2019-09 or 2020-12";
             return Err(SchemaError::Invalid(format!(

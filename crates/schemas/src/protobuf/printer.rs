@@ -24,6 +24,8 @@ use super::wire::FIELD_NUMBER_MAX;
 pub(super) enum Style {
     /// Names, options and the order within each kind of statement are as they were written.
     Canonical,
+    /// Like `Canonical`, but every map is a `map<>`, as in the file that `protoc` has read.
+    Source,
     /// Types have their full names, options have one spelling, and all but messages and enums is sorted.
     Normalized,
     /// Normalized, and every map is a `map<>`, even if that changes indexes.
@@ -36,6 +38,10 @@ pub(super) enum Style {
 }
 
 impl Style {
+    fn is_as_written(self) -> bool {
+        matches!(self, Self::Canonical | Self::Source)
+    }
+
     fn is_for_lookup(self) -> bool {
         matches!(self, Self::Lookup | Self::Reduced)
     }
@@ -112,7 +118,7 @@ impl<'a> Printer<'a> {
         key: impl FnMut(&T) -> K,
     ) -> Vec<T> {
         let mut items: Vec<T> = items.into_iter().collect();
-        if self.style != Style::Canonical {
+        if !self.style.is_as_written() {
             items.sort_by_key(key);
         }
         items
@@ -120,14 +126,14 @@ impl<'a> Printer<'a> {
 
     fn type_name(&self, kind: Type, written: &str) -> String {
         match self.schema.full_name_of(kind) {
-            Some(full_name) if self.style != Style::Canonical => format!(".{full_name}"),
+            Some(full_name) if !self.style.is_as_written() => format!(".{full_name}"),
             _ => written.to_owned(),
         }
     }
 
     fn settings(&self, options: Options) -> Cow<'a, [Setting]> {
         match self.style {
-            Style::Canonical => Cow::Borrowed(self.schema.settings(options)),
+            Style::Canonical | Style::Source => Cow::Borrowed(self.schema.settings(options)),
             Style::Normalized | Style::Folded | Style::Lookup => {
                 options::normalized(self.schema, options)
             }
@@ -137,8 +143,8 @@ impl<'a> Printer<'a> {
 
     /// Whether a message is printed as a part of its field.
     fn is_inline(&self, message: &Message) -> bool {
-        let keeps_place =
-            message.shifts_indexes && !message.is_implicit && self.style != Style::Folded;
+        let is_folded = matches!(self.style, Style::Folded | Style::Source);
+        let keeps_place = message.shifts_indexes && !message.is_implicit && !is_folded;
         message.is_inline && !keeps_place
     }
 
@@ -157,7 +163,7 @@ impl<'a> Printer<'a> {
     fn file(&mut self, file: &'a File) {
         // A descriptor does not say whether the text named proto2.
         let shows_proto2 = match self.style {
-            Style::Canonical => file.syntax.is_some(),
+            Style::Canonical | Style::Source => file.syntax.is_some(),
             Style::Normalized | Style::Folded => true,
             Style::Lookup | Style::Reduced => false,
         };
@@ -380,7 +386,7 @@ impl<'a> Printer<'a> {
     }
 
     fn field_settings(&self, field: &Field) -> Vec<Setting> {
-        let is_canonical = self.style == Style::Canonical;
+        let is_canonical = self.style.is_as_written();
         let mut settings = self.settings(field.options).into_owned();
 
         if let Some(default) = &field.default {

@@ -27,18 +27,25 @@ fn descriptor(text: &str) -> Value {
     protobuf(&model(text).serialized())
 }
 
-/// The answer to a POST with one header.
-fn answer_with(
-    registry: &Registry,
+/// A request with one header.
+fn request_with(
+    method: Method,
     (name, value): (&str, &str),
     path: &str,
     body: &Value,
-) -> Value {
+) -> ApiRequest {
     let headers = HeaderMap::from_iter([(name.parse().unwrap(), value.parse().unwrap())]);
-    let body = body.to_string().into();
-    let request = ApiRequest::new(Method::POST, &path.parse().unwrap(), body).unwrap();
+    let request = ApiRequest::new(method, &path.parse().unwrap(), body.to_string().into());
+    request.unwrap().sent_with(&headers)
+}
 
-    let decision = decide(&registry.state, None, &request.sent_with(&headers)).unwrap();
+/// The answer to a POST with one header.
+fn answer_with(registry: &Registry, header: (&str, &str), path: &str, body: &Value) -> Value {
+    json_of(registry, &request_with(Method::POST, header, path, body))
+}
+
+fn json_of(registry: &Registry, request: &ApiRequest) -> Value {
+    let decision = decide(&registry.state, None, request).unwrap();
     match decision.answer {
         Answer::Json(answer) => answer,
         Answer::Text(text) => panic!("{text}"),
@@ -92,16 +99,13 @@ fn a_consumer_counts_messages_as_their_producer_does() {
     assert_eq!(registry.call("GET /subjects/a/versions"), Ok(json!([1, 2])));
     assert_eq!(
         registry.call("GET /dohle/status").unwrap()["ambiguous_indexes"],
-        json!([{"subject": "a", "version": 1, "id": 1}])
+        json!([{"subject": "a", "version": 1, "id": 1}, {"subject": "a", "version": 2, "id": 2}])
     );
 }
 
 #[test]
 fn javascript_sends_the_entries_of_maps_and_does_not_count_them() {
-    let mut registry = Registry::default();
-    registry
-        .send("POST /subjects/a/versions", &descriptor(WITH_MAP))
-        .unwrap();
+    let registry = taken_over_with(WITH_ENTRY);
 
     for header in [
         ("confluent-client-version", "javascript/1.10.1"),
@@ -109,13 +113,110 @@ fn javascript_sends_the_entries_of_maps_and_does_not_count_them() {
     ] {
         let answer = |path: &str| answer_with(&registry, header, path, &descriptor(WITH_MAP));
 
-        let registered = answer("/subjects/a/versions");
+        let registered = answer("/subjects/b/versions");
         let stored = model(registered["schema"].as_str().unwrap());
         assert_eq!(stored.indexes_of("M.Paid"), Some(vec![0, 0]));
 
         // Confluent's registry has stored the entries for this client, too.
         assert_eq!(answer("/subjects/a")["version"], 1);
     }
+}
+
+#[test]
+fn javascript_does_not_find_a_version_of_ours_that_counts_the_entries() {
+    let mut registry = Registry::default();
+    registry
+        .send("POST /subjects/a/versions", &descriptor(WITH_MAP))
+        .unwrap();
+
+    let request = request_with(
+        Method::POST,
+        ("user-agent", "axios/1.7.3"),
+        "/subjects/a",
+        &descriptor(WITH_MAP),
+    );
+    assert!(decide(&registry.state, None, &request).is_err());
+}
+
+#[test]
+fn java_does_not_count_the_entries_of_a_descriptor_that_it_normalizes() {
+    for (path, index) in [
+        ("/subjects/a/versions", 1),
+        ("/subjects/a/versions?normalize=true", 0),
+    ] {
+        let answer = answer_with(
+            &Registry::default(),
+            ("user-agent", "Java/17"),
+            path,
+            &descriptor(WITH_MAP),
+        );
+        let stored = model(answer["schema"].as_str().unwrap());
+        assert_eq!(stored.indexes_of("M.Paid"), Some(vec![0, index]), "{path}");
+    }
+}
+
+#[test]
+fn producers_of_a_former_registry_that_has_normalized_keep_their_id() {
+    let mut registry = taken_over_with(WITH_MAP);
+
+    for line in [
+        "POST /subjects/a?normalize=true",
+        "POST /subjects/a/versions?normalize=true",
+    ] {
+        assert_eq!(
+            version_of(&mut registry, line, &descriptor(WITH_MAP)),
+            Some(1),
+            "{line}"
+        );
+    }
+
+    assert_eq!(
+        version_of(&mut registry, "POST /subjects/a", &descriptor(WITH_MAP)),
+        None
+    );
+}
+
+#[test]
+fn go_reads_a_text_without_declared_entries_and_with_the_same_indexes() {
+    let file = "syntax = 'proto3'; message M { map<bool, bool> b = 2; message A {} map<bool, bool> a = 1; message B {} }";
+    let mut registry = Registry::default();
+    registry
+        .send("POST /subjects/a/versions", &descriptor(file))
+        .unwrap();
+
+    for (agent, declares_entries) in [("Go-http-client/1.1", false), ("Java/17", true)] {
+        let request = request_with(
+            Method::GET,
+            ("user-agent", agent),
+            "/schemas/ids/1",
+            &Value::Null,
+        );
+        let answer = json_of(&registry, &request);
+        let text = answer["schema"].as_str().unwrap();
+
+        assert_eq!(text.contains("map_entry"), declares_entries, "{text}");
+        assert!(model(text).has_indexes_of(&model(file)), "{text}");
+    }
+}
+
+#[test]
+fn avro_default_must_fit_its_type_only_to_be_normalized() {
+    let schema = json!({"type": "record", "name": "R", "fields": [{"name": "a", "type": "string", "default": null}]});
+    let body = json!({"schema": schema.to_string()});
+    let mut registry = Registry::default();
+
+    assert_eq!(
+        version_of(&mut registry, "POST /subjects/a/versions", &body),
+        Some(1)
+    );
+    assert_eq!(
+        version_of(
+            &mut registry,
+            "POST /subjects/b/versions?normalize=true",
+            &body
+        ),
+        None
+    );
 }
 
 #[test]
