@@ -16,6 +16,7 @@ use dohle_protocol::messages::{
 };
 use dohle_protocol::{ApiKey, ErrorCode, Request};
 
+use crate::gaps::Gaps;
 use crate::selector::Selector;
 
 /// The errors of every API that a coordinator serves.
@@ -67,6 +68,14 @@ pub(crate) trait Failable: Request {
     /// Changes what would keep rules from working. Returns whether it has changed anything.
     fn adapt(&mut self) -> bool {
         false
+    }
+
+    /// Notes that the broker does not get this request.
+    fn open_gaps(&self, _gaps: &mut Gaps) {}
+
+    /// Divides the request into what would overtake a refused request and the rest.
+    fn split_at_gaps(self, _gaps: &mut Gaps) -> Split<Self> {
+        Split::whole(false, self)
     }
 
     fn expects_response(&self) -> bool {

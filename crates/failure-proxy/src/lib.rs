@@ -16,10 +16,12 @@
 //! | `rule`, `rules` | pure: one rule, which is valid; all rules, and how often they have fired |
 //! | `apis` | pure: the errors of each API, how its requests are split, and where its responses have the error |
 //! | `treatment`, `selector` | pure: what becomes of one request; the topics and groups that a rule means |
+//! | `gaps` | pure: keeps the batches of an idempotent producer from overtaking one that an error has hit |
 //! | `proxy`, `frames` | the connections |
 
 mod apis;
 mod frames;
+mod gaps;
 mod proxy;
 mod rule;
 mod rules;

@@ -17,6 +17,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use crate::frames::Frames;
+use crate::gaps::Gaps;
 use crate::rule::{Rule, RuleError};
 use crate::rules::{RuleId, Rules};
 use crate::selector::TopicNames;
@@ -30,6 +31,7 @@ const ACCEPT_DELAY: Duration = Duration::from_millis(100);
 pub struct Proxy {
     rules: Mutex<Rules>,
     names: Mutex<TopicNames>,
+    gaps: Mutex<Gaps>,
     /// Wakes the connections that hold back a response.
     removals: Notify,
     request_bytes_max: usize,
@@ -42,6 +44,7 @@ impl Proxy {
         Arc::new(Self {
             rules: Mutex::default(),
             names: Mutex::default(),
+            gaps: Mutex::default(),
             removals: Notify::new(),
             request_bytes_max,
         })
@@ -73,6 +76,7 @@ impl Proxy {
     /// Removes all rules, and forgets them.
     pub fn clear(&self) {
         self.rules.lock().clear();
+        *self.gaps.lock() = Gaps::default();
         self.removals.notify_waiters();
     }
 
@@ -148,7 +152,8 @@ impl Proxy {
 
     fn decide(&self, request: &Bytes) -> Treatment {
         let mut rules = self.rules.lock();
-        let treatment = Treatment::decide(request, &rules, &self.names.lock());
+        let treatment =
+            Treatment::decide(request, &rules, &self.names.lock(), &mut self.gaps.lock());
 
         for id in &treatment.fired {
             rules.count(*id);

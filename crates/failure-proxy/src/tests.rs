@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_model::Uuid;
+use dohle_protocol::compression::Compression;
 use dohle_protocol::header::RequestHeader;
 use dohle_protocol::header::encode_response_header;
 use dohle_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
@@ -18,10 +19,12 @@ use dohle_protocol::messages::{
     AddPartitionsToTxnRequest, FetchRequest, FindCoordinatorRequest, HeartbeatRequest,
     MetadataRequest, MetadataResponse, OffsetFetchRequest, ProduceRequest,
 };
+use dohle_protocol::record_batch::BatchBuilder;
 use dohle_protocol::{ApiKey, ErrorCode, Message, Reader, Request, Writer};
 use proptest::prelude::*;
 
 use crate::apis::{self, Failable};
+use crate::gaps::Gaps;
 use crate::rule::{Effect, Rule, Scope, api_named, error_named};
 use crate::rules::{RuleId, Rules};
 use crate::selector::TopicNames;
@@ -35,6 +38,7 @@ const NO_REPLICAS: Effect = Effect::Error(ErrorCode::NotEnoughReplicas);
 struct Bench {
     rules: Rules,
     names: TopicNames,
+    gaps: Gaps,
 }
 
 impl Bench {
@@ -43,7 +47,12 @@ impl Bench {
     }
 
     fn send<Q: Request>(&mut self, request: &Q, version: i16) -> Treatment {
-        let treatment = Treatment::decide(&frame(request, version), &self.rules, &self.names);
+        let treatment = Treatment::decide(
+            &frame(request, version),
+            &self.rules,
+            &self.names,
+            &mut self.gaps,
+        );
         treatment.fired.iter().for_each(|id| self.rules.count(*id));
         treatment
     }
@@ -181,6 +190,40 @@ fn each_topic_gets_its_own_error_and_the_rest_is_carried_out() {
         results.collect::<Vec<_>>(),
         [("b", 0), ("a", 19), ("c", 10)]
     );
+}
+
+#[test]
+fn no_batch_overtakes_one_that_an_error_has_hit() {
+    let batch = |producer_id, epoch, sequence| {
+        let records = BatchBuilder::new(Compression::None)
+            .producer(producer_id, epoch, sequence)
+            .build();
+        let mut request = produce(&["a"]);
+        request.topic_data[0].partition_data[0].records = Some(records);
+        request
+    };
+
+    let mut bench = Bench::default();
+    bench.add(ApiKey::Produce, NO_REPLICAS, times(2));
+    bench.send(&batch(7, 0, 0), 9);
+    bench.send(&batch(7, 0, 1), 9);
+
+    for sequence in [2, 1] {
+        let response = refused::<ProduceRequest>(bench.send(&batch(7, 0, sequence), 9), 9);
+        assert_eq!(
+            response.responses[0].partition_responses[0].error_code,
+            ErrorCode::OutOfOrderSequenceNumber.code()
+        );
+    }
+
+    for request in [
+        batch(8, 0, 5),
+        batch(7, 1, 5),
+        batch(7, 0, 0),
+        batch(7, 0, 1),
+    ] {
+        assert_eq!(bench.send(&request, 9).forwarded, Some(frame(&request, 9)));
+    }
 }
 
 #[test]
@@ -413,7 +456,7 @@ proptest! {
         }
 
         let frame = Bytes::from([&key.to_be_bytes()[..], &version.to_be_bytes(), &[0; 7], &body].concat());
-        let treatment = Treatment::decide(&frame, &bench.rules, &bench.names);
+        let treatment = Treatment::decide(&frame, &bench.rules, &bench.names, &mut bench.gaps);
 
         prop_assert_ne!(treatment.forwarded.is_some(), treatment.refusal.is_some());
         if let Some(refusal) = treatment.refusal {

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_protocol::header::{RequestHeader, decode_responder, encode_response_header};
-use dohle_protocol::{ApiKey, DecodeError, Message, Reader, Request, Writer};
+use dohle_protocol::{ApiKey, DecodeError, ErrorCode, Message, Reader, Request, Writer};
 
 use crate::apis::{self, Failable, Visitor};
+use crate::gaps::Gaps;
 use crate::rule::Effect;
 use crate::rules::{RuleId, Rules};
 use crate::selector::{Selector, TopicNames};
@@ -31,7 +32,12 @@ pub(crate) struct Treatment {
 
 impl Treatment {
     /// Decides on a request. Of the rules with the same effect on the same part of it, the oldest fires.
-    pub(crate) fn decide(frame: &Bytes, rules: &Rules, names: &TopicNames) -> Self {
+    pub(crate) fn decide(
+        frame: &Bytes,
+        rules: &Rules,
+        names: &TopicNames,
+        gaps: &mut Gaps,
+    ) -> Self {
         let mut treatment = Self {
             api: None,
             forwarded: Some(frame.clone()),
@@ -59,6 +65,7 @@ impl Treatment {
             body,
             rules,
             names,
+            gaps,
         };
 
         if apis::visit(api, decision).is_none() {
@@ -90,6 +97,7 @@ struct Decision<'a> {
     body: Reader<'a>,
     rules: &'a Rules,
     names: &'a TopicNames,
+    gaps: &'a mut Gaps,
 }
 
 impl Visitor for Decision<'_> {
@@ -121,12 +129,19 @@ impl Visitor for Decision<'_> {
             match (split.selected, rule.effect) {
                 (None, _) => {}
                 (Some(selected), Effect::Error(error)) => {
+                    selected.open_gaps(self.gaps);
                     refusals.push(selected.refusal(error, version));
                     rest = split.rest;
                     treatment.fired.push(id);
                 }
                 (Some(_), effect) => treatment.disturb(id, effect),
             }
+        }
+
+        if let Some(split) = rest.take().map(|request| request.split_at_gaps(self.gaps)) {
+            let refuse = |request: Q| request.refusal(ErrorCode::OutOfOrderSequenceNumber, version);
+            refusals.extend(split.selected.map(refuse));
+            rest = split.rest;
         }
 
         if is_adapted || !refusals.is_empty() {

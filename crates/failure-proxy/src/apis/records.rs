@@ -9,6 +9,7 @@ use dohle_protocol::messages::{
 };
 
 use super::{Abilities, Failable, OF_LEADER, Split};
+use crate::gaps::Gaps;
 use crate::selector::Selector;
 
 /// The epoch of a fetch request that asks for a new session.
@@ -85,8 +86,36 @@ impl Failable for ProduceRequest {
         }
     }
 
+    /// A gap can divide the partitions of one topic, which clients expect together.
     fn merge(response: &mut ProduceResponse, other: ProduceResponse) {
-        response.responses.extend(other.responses);
+        for topic in other.responses {
+            let mut known = response.responses.iter_mut();
+            match known.find(|it| it.name == topic.name && it.topic_id == topic.topic_id) {
+                Some(known) => known.partition_responses.extend(topic.partition_responses),
+                None => response.responses.push(topic),
+            }
+        }
+    }
+
+    fn open_gaps(&self, gaps: &mut Gaps) {
+        gaps.open(self);
+    }
+
+    fn split_at_gaps(mut self, gaps: &mut Gaps) -> Split<Self> {
+        let topic_data = gaps.take_overtaking(&mut self);
+        if topic_data.is_empty() {
+            return Split::whole(false, self);
+        }
+
+        self.topic_data
+            .retain(|topic| !topic.partition_data.is_empty());
+        Split {
+            selected: Some(Self {
+                topic_data,
+                ..self.clone()
+            }),
+            rest: (!self.topic_data.is_empty()).then_some(self),
+        }
     }
 
     fn expects_response(&self) -> bool {
