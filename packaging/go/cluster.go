@@ -157,7 +157,7 @@ func (c *Cluster) Start(node int) error {
 }
 
 // Reset removes all records, groups, transactions, schemas and rules. All nodes then run, and the topics of [Topics]
-// are empty.
+// are empty. Close all clients first, because the topics get new ids.
 func (c *Cluster) Reset() error {
 	return c.do("reset")
 }

@@ -95,7 +95,10 @@ export interface Cluster {
   shutdown(node: number): Promise<void>
   /** Starts a node that has ended or continues a frozen one, and waits until its replicas are in sync. */
   start(node: number): Promise<void>
-  /** Removes all records, groups, transactions, schemas and rules. All nodes then run, and `topics` are empty. */
+  /**
+   * Removes all records, groups, transactions, schemas and rules. All nodes then run, and `topics` are empty. Close all
+   * clients first, because the topics get new ids.
+   */
   reset(): Promise<void>
   /** Answers requests with an error. Both have Kafka's names, such as `Produce` and `NOT_ENOUGH_REPLICAS`. */
   fail(api: string, error: string, limits?: Limits): Promise<Rule>

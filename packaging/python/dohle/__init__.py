@@ -128,7 +128,10 @@ class Cluster:
         self._act("start", node)
 
     def reset(self) -> None:
-        """Removes all records, groups, transactions, schemas and rules. All nodes then run, and `topics` are empty."""
+        """Removes all records, groups, transactions, schemas and rules. All nodes then run, and `topics` are empty.
+
+        Close all clients first, because the topics get new ids.
+        """
         self._act("reset")
 
     def fail(

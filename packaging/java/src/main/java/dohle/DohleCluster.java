@@ -142,7 +142,10 @@ public final class DohleCluster implements AutoCloseable {
         process.act("start", String.valueOf(node));
     }
 
-    /** Removes all records, groups, transactions, schemas and rules. All nodes then run, and the initial topics are empty. */
+    /**
+     * Removes all records, groups, transactions, schemas and rules. All nodes then run, and the initial topics are empty.
+     * Close all clients first, because the topics get new ids.
+     */
     public void reset() {
         process.act("reset");
     }

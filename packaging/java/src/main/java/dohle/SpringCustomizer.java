@@ -45,8 +45,13 @@ record SpringCustomizer(DohleTest options) implements ContextCustomizer {
         Map<String, Object> security = cluster.clientSettings();
         security.remove("bootstrap.servers");
         security.putIfAbsent("security.protocol", "PLAINTEXT");
-        security.forEach((name, value) -> properties.put(PREFIX + "properties." + name, value));
+        security.forEach((name, value) -> putForAllClients(properties, "properties." + name, value.toString()));
         properties.put(PREFIX + "security.protocol", security.get("security.protocol"));
+
+        // An address among the raw properties of a client takes precedence over Spring's own setting.
+        for (String client : List.of("", "producer.", "consumer.", "streams.")) {
+            properties.put(PREFIX + client + "properties.bootstrap.servers", "${" + PREFIX + client + BROKERS + "}");
+        }
 
         return properties;
     }
