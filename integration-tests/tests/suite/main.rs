@@ -77,6 +77,7 @@ mod telemetry;
 mod tiered_storage;
 mod tool_cluster;
 mod tools;
+mod topic_rules;
 mod topics;
 mod transactions;
 
@@ -136,6 +137,7 @@ fn main() -> anyhow::Result<ExitCode> {
     trials.extend(mirror_command::trials());
     trials.extend(own_commands::trials());
     trials.extend(hanging_transactions::trials());
+    trials.extend(topic_rules::trials());
     trials.extend(own_tools::trials());
     trials.extend(security::trials());
     trials.extend(oauth::trials());
