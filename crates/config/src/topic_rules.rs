@@ -1,6 +1,6 @@
 //! The settings `topic.rules.*`, which limit what clients may do to topics.
 //!
-//! A setting is `topic.rules.RULE` for all topics, or `topic.rules.set.NAME.RULE` for those with the prefix of that set.
+//! A setting is `topic.rules.RULE` for all topics, or `topic.rules.set.NAME.RULE` for those with that set's prefix.
 
 mod reading;
 mod rule;

@@ -1,6 +1,6 @@
 //! The one gate at which the rules for topics judge every creation, change and deletion.
 //!
-//! It comes after Kafka's own checks, as a policy does in Kafka. The balancer only moves replicas, which breaks no rule.
+//! It comes after Kafka's own checks, as a policy does. The balancer only moves replicas, which breaks no rule.
 
 use std::collections::BTreeMap;
 

@@ -6,7 +6,7 @@
 //! A test adds a [`Rule`] to the [`Proxy`], which [serves](Proxy::serve) one acceptor for each broker.
 //!
 //! # One request
-//! Like a broker, the proxy handles the requests of a connection one at a time. It decodes a request, and lets the rules
+//! Like a broker, the proxy handles the requests of a connection one at a time. It decodes a request, and the rules
 //! decide on its `Treatment`. What an error has hit never reaches the broker. The rest of the request does, and both
 //! results form one response. A frame that the proxy cannot decode passes unchanged, and the broker judges it.
 //!

@@ -65,7 +65,7 @@ pub(crate) struct DevOptions {
     #[arg(long, value_name = "IP")]
     pub(super) listen: Option<IpAddr>,
 
-    /// Where clients reach the brokers: one HOST for all, or HOST:PORT for each, with commas [default: where they listen]
+    /// Where clients reach the brokers: one HOST, or a HOST:PORT for each, with commas [default: where they listen]
     #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', value_parser = Advertised::parse)]
     pub(super) advertise: Vec<Advertised>,
 

@@ -98,7 +98,7 @@ impl Coordinator {
         );
     }
 
-    /// Tells the controller up to which time topics have all records, and which partitions of the others have caught up.
+    /// Tells the controller up to which time topics have all records, and which other partitions have caught up.
     pub(super) async fn note_caught_up_topics(&self) {
         let mut targets = BTreeMap::new();
         let mut known_ends_at = None;

@@ -575,7 +575,7 @@ impl LeaderState {
         (isr.len() < self.isr.len()).then(|| self.propose(isr))
     }
 
-    /// Proposes the same ISR if the partition is still marked as `RECOVERING`. Every accepted proposal removes the mark,
+    /// Proposes the same ISR if the partition is still marked as `RECOVERING`. Any accepted proposal removes the mark,
     /// but a leader without followers makes no other.
     pub(crate) fn propose_recovered(&mut self) -> Option<IsrProposal> {
         // In a later epoch the mark may be gone. A proposal that changes nothing would then stay pending.
