@@ -729,9 +729,9 @@ impl<'a> Resolution<'a> {
             .settings
             .iter()
             .map(|(name, setting)| (name, setting.value.as_str()));
-        let (rules, errors) = TopicRules::read(settings);
+        let rules = TopicRules::read(settings);
 
-        for error in errors {
+        for error in rules.mistakes() {
             match self.warns_of_file {
                 true => self.error(&error.setting, error.to_string()),
                 false => self.warnings.push(error.to_string()),

@@ -36,6 +36,7 @@ pub struct TopicRules {
     sets: Vec<(String, RuleSet)>,
     /// The settings that the rules were read from.
     settings: BTreeMap<String, String>,
+    mistakes: Vec<TopicRuleError>,
 }
 
 impl PartialEq for TopicRules {
@@ -53,10 +54,16 @@ pub struct TopicRuleError {
 }
 
 impl TopicRules {
-    /// Whether no rule is set.
+    /// Whether no such setting exists.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.sets.iter().all(|(_, rules)| rules.is_empty())
+        self.settings.is_empty()
+    }
+
+    /// The settings that are malformed, and so have no effect, or that contradict others.
+    #[must_use]
+    pub fn mistakes(&self) -> &[TopicRuleError] {
+        &self.mistakes
     }
 
     /// The first rule that a change breaks, or breaks further than before. `before` is `None` for a new topic. Where a
@@ -125,18 +132,17 @@ impl ServerConfig {
     /// Checks the rules that would follow from new dynamic defaults of all brokers, together with those of the file.
     ///
     /// # Errors
-    /// The first mistake, unless the change leaves the rules as they are.
+    /// The first mistake that the rules do not have already.
     pub fn check_dynamic_topic_rules(
         &self,
         defaults: &BTreeMap<String, String>,
     ) -> Result<(), TopicRuleError> {
         let settings = self.static_values().iter().chain(defaults);
-        let (rules, errors) =
-            TopicRules::read(settings.map(|(name, value)| (name.as_str(), value.as_str())));
+        let rules = TopicRules::read(settings.map(|(name, value)| (name.as_str(), value.as_str())));
 
-        match errors.into_iter().next() {
-            Some(error) if rules != *self.topic_rules => Err(error),
-            _ => Ok(()),
-        }
+        let mut mistakes = rules.mistakes.into_iter();
+        mistakes
+            .find(|it| !self.topic_rules.mistakes.contains(it))
+            .map_or(Ok(()), Err)
     }
 }

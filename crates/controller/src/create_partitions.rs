@@ -114,10 +114,17 @@ pub(crate) fn new_partitions(
         ));
     }
 
+    // As in Kafka, this includes the replicas that a reassignment is about to remove.
+    let replication_factor = topic
+        .partitions()
+        .next()
+        .map_or(0, |(_, partition)| partition.replicas.len());
+
     let overrides = context.image.topic_overrides(&topic.name);
     let before = topic_gate::state_of(topic, &overrides);
     let after = TopicState {
         partitions: before.partitions + additional,
+        replicas: replication_factor,
         ..before
     };
     topic_gate::check(
@@ -134,10 +141,6 @@ pub(crate) fn new_partitions(
     }
 
     let first = topic.partition_count();
-    let replication_factor = topic
-        .partitions()
-        .next()
-        .map_or(0, |(_, partition)| partition.replicas.len());
     let placed = match &asked.assignments {
         Some(assignments) => (first..)
             .zip(assignments)

@@ -18,8 +18,9 @@ use crate::partition_reassignments::replication_factor;
 pub(crate) enum Origin {
     /// A client of a broker.
     Client,
-    /// A node, or whoever else may use the listener of the controllers. A broker of Apache Kafka looks like a client
-    /// there.
+    /// Whoever else may use the listener of the controllers, such as a broker of Apache Kafka.
+    DirectClient,
+    /// A node for itself. It creates a dead-letter topic, whose letters would be lost without it.
     Node,
     /// A mirror, which copies what its source has.
     Mirror,
@@ -33,7 +34,8 @@ impl Origin {
             Requester::Client {
                 is_forwarded: true, ..
             } => Self::Client,
-            Requester::Client { .. } | Requester::Node | Requester::ThisProcess => Self::Node,
+            Requester::Client { .. } => Self::DirectClient,
+            Requester::Node | Requester::ThisProcess => Self::Node,
         }
     }
 }
@@ -50,9 +52,9 @@ pub(crate) fn check(
     after: Option<&TopicState<'_>>,
 ) -> Result<(), ApiError> {
     let refusal = match (origin, before, after) {
-        (Origin::Mirror | Origin::Restore, ..) => None,
+        (Origin::Node | Origin::Mirror | Origin::Restore, ..) => None,
         // A client must not escape the rules by being the first to create an internal topic.
-        (Origin::Node, ..) | (Origin::Client, Some(_), _) if name.is_internal() => None,
+        (Origin::DirectClient, ..) | (Origin::Client, Some(_), _) if name.is_internal() => None,
         (_, _, Some(after)) => {
             violation(config, name, before, after).map(|Violation { found, demand }| {
                 format!("The topic '{name}' cannot have {found}: {demand}")
@@ -135,7 +137,7 @@ fn violation(
     }
 }
 
-/// A topic as it is, with the replicas of its first partition, which new partitions get, too.
+/// A topic as it is, with the replication factor of its first partition.
 pub(crate) fn state_of<'a>(
     topic: &TopicImage,
     overrides: &'a BTreeMap<String, String>,

@@ -56,6 +56,12 @@ fn describe(
     let mut response = DescribeTopicRulesResponse {
         nodes_without_support: enforcement.nodes_without_support().collect(),
         nodes_with_other_rules: enforcement.nodes_with_other_rules(),
+        mistakes: config
+            .topic_rules
+            .mistakes()
+            .iter()
+            .map(ToString::to_string)
+            .collect(),
         ..Default::default()
     };
 

@@ -126,6 +126,8 @@ pub enum Finding {
         /// The other topics with `flush.messages=1`.
         synced: Vec<String>,
     },
+    /// A stored rule for topics is malformed, or contradicts another one. The text begins with its name.
+    TopicRuleInvalid(String),
     /// The cluster has rules for topics, but these nodes run Apache Kafka or an earlier release.
     TopicRulesIgnored(Vec<i32>),
     /// The files of these nodes have other rules for topics than those of most nodes.
@@ -274,6 +276,7 @@ impl Finding {
             Self::DependsOnOneRack(_) => FindingCode::RacksTooFew,
             Self::UnreplicatedInternalTopics(_) => FindingCode::InternalTopicUnreplicated,
             Self::UnsyncedInternalTopics { .. } => FindingCode::InternalTopicUnsynced,
+            Self::TopicRuleInvalid(_) => FindingCode::TopicRuleInvalid,
             Self::TopicRulesIgnored(_) => FindingCode::TopicRulesIgnored,
             Self::TopicRulesDiffer(_) => FindingCode::TopicRulesDiffer,
             Self::TopicRulesBroken { .. } => FindingCode::TopicRulesBroken,
@@ -307,6 +310,7 @@ impl Finding {
             | Self::ControllersWithoutVote { .. }
             | Self::ReplicasOffline(_)
             | Self::StrayTopics(_)
+            | Self::TopicRuleInvalid(_)
             | Self::TopicRulesIgnored(_)
             | Self::TopicRulesDiffer(_)
             | Self::TooFewBrokers { .. } => Subject::Cluster,
@@ -428,6 +432,10 @@ impl Finding {
             Self::UnsyncedInternalTopics { .. } => {
                 "A power cut of all replicas keeps the records, but can take the latest offsets, transactions and \
                  acknowledgements. Set log.flush.interval.messages=1 on the brokers."
+            }
+            Self::TopicRuleInvalid(_) => {
+                "A malformed rule protects nothing, and a contradiction refuses every topic. Correct it with `dohle \
+                 kafka-configs --alter --broker-defaults`."
             }
             Self::TopicRulesIgnored(_) => {
                 "Clients can break the rules through these nodes. Upgrade them, or remove the settings topic.rules.*."
@@ -635,6 +643,7 @@ impl fmt::Display for Finding {
                     topics.join(", ")
                 )
             }
+            Self::TopicRuleInvalid(mistake) => write!(f, "a rule for topics is invalid: {mistake}"),
             Self::TopicRulesIgnored(nodes) => {
                 write!(
                     f,

@@ -45,7 +45,8 @@ impl Admin {
 }
 
 fn findings(response: DescribeTopicRulesResponse) -> Vec<Finding> {
-    let mut findings = Vec::new();
+    let mistakes = response.mistakes.into_iter();
+    let mut findings: Vec<_> = mistakes.map(Finding::TopicRuleInvalid).collect();
 
     if !response.nodes_without_support.is_empty() {
         findings.push(Finding::TopicRulesIgnored(response.nodes_without_support));

@@ -29,9 +29,7 @@ struct WrittenSet {
 impl TopicRules {
     /// Reads the rules among the settings of a node. Of two with one name, the later counts. A malformed setting is
     /// left out, and rules that contradict each other both hold.
-    pub(crate) fn read<'a>(
-        settings: impl Iterator<Item = (&'a str, &'a str)>,
-    ) -> (Self, Vec<TopicRuleError>) {
+    pub(crate) fn read<'a>(settings: impl Iterator<Item = (&'a str, &'a str)>) -> Self {
         let settings: BTreeMap<String, String> = settings
             .filter(|(name, _)| is_topic_rule(name))
             .map(|(name, text)| (name.to_owned(), text.trim().to_owned()))
@@ -64,7 +62,11 @@ impl TopicRules {
             }
         }
 
-        (Self { sets, settings }, errors)
+        Self {
+            sets,
+            settings,
+            mistakes: errors,
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::mirror_config::NamePatterns;
-use crate::property::{Property, Scope, properties};
+use crate::property::{Property, Scope, Synonym, properties};
 use crate::server_config::ServerConfig;
 use crate::topic_config::broker_default;
 use crate::value::Value;
@@ -70,21 +70,24 @@ impl Rule {
     ) -> Option<Violation> {
         let (found, verb) = match &self.demand {
             Demand::AtLeast(quantity, limit) => {
-                let lowest = before.map_or(*limit, |it| quantity.of(config, it).min(*limit));
-                let is_broken = quantity.of(config, after) < lowest;
+                let shortfall =
+                    |state| Some(limit.saturating_sub(quantity.of(config, state)?).max(0));
+                let is_broken = is_further(before.map(shortfall), shortfall(after));
                 is_broken.then(|| (quantity.describe(config, after), "demands at least"))?
             }
             Demand::AtMost(quantity, limit) => {
-                let highest = before.map_or(*limit, |it| quantity.of(config, it).max(*limit));
-                let is_broken = quantity.of(config, after) > highest;
+                let excess =
+                    |state| Some(quantity.of(config, state)?.saturating_sub(*limit).max(0));
+                let is_broken = is_further(before.map(excess), excess(after));
                 is_broken.then(|| (quantity.describe(config, after), "allows at most"))?
             }
             Demand::OneOf(property, allowed) => {
-                let words = |state| words(&value(property, config, state));
-                let former = before.map(words).unwrap_or_default();
-                let is_broken = words(after)
-                    .iter()
-                    .any(|it| !allowed.contains(it) && !former.contains(it));
+                let words = |state| value(property, config, state).as_ref().map(words);
+                let former = before.and_then(words).unwrap_or_default();
+                let is_foreign = |word: &String| !allowed.contains(word) && !former.contains(word);
+
+                let foreign = words(after).map(|words| i64::from(words.iter().any(is_foreign)));
+                let is_broken = is_further(before.map(|state| words(state).and(Some(0))), foreign);
                 is_broken.then(|| (describe_setting(property, config, after), "allows only"))?
             }
             Demand::Name(patterns) => {
@@ -113,6 +116,17 @@ impl Rule {
     }
 }
 
+/// Whether a change takes a topic further from a rule. A distance is `None` if it depends on an unknown default, and
+/// `before` is `None` for a new topic.
+fn is_further(before: Option<Option<i64>>, after: Option<i64>) -> bool {
+    match (before, after) {
+        (Some(None), None) => false,
+        (None | Some(Some(_)), None) => true,
+        (None | Some(None), Some(distance)) => distance > 0,
+        (Some(Some(former)), Some(distance)) => distance > former,
+    }
+}
+
 impl Quantity {
     /// A number that is greater if it means more. A negative retention is no limit, so it is the greatest.
     pub(super) fn magnitude(self, number: i64) -> i64 {
@@ -124,14 +138,15 @@ impl Quantity {
         }
     }
 
-    fn of(self, config: &ServerConfig, state: &TopicState<'_>) -> i64 {
+    /// `None` if it is a default that is not known.
+    fn of(self, config: &ServerConfig, state: &TopicState<'_>) -> Option<i64> {
         let number = match self {
             Self::Partitions => i64::try_from(state.partitions).ok(),
             Self::Replicas => i64::try_from(state.replicas).ok(),
-            Self::Setting(property) => value(property, config, state).as_i64(),
+            Self::Setting(property) => value(property, config, state)?.as_i64(),
         };
 
-        self.magnitude(number.unwrap_or(i64::MAX))
+        Some(self.magnitude(number.unwrap_or(i64::MAX)))
     }
 
     fn describe(self, config: &ServerConfig, state: &TopicState<'_>) -> String {
@@ -144,10 +159,10 @@ impl Quantity {
     }
 }
 
-/// The value that takes effect. Otherwise a topic could evade a rule by a default, or by another setting.
-fn value(property: &Property, config: &ServerConfig, state: &TopicState<'_>) -> Value {
-    let value = own_value(property, state)
-        .unwrap_or_else(|| broker_default(property, |name| config.value(name).clone()));
+/// The value that takes effect, if it is known. Otherwise a topic could evade a rule by a default, or by another
+/// setting.
+fn value(property: &Property, config: &ServerConfig, state: &TopicState<'_>) -> Option<Value> {
+    let value = own_value(property, state).or_else(|| known_default(property, config))?;
 
     let whole_retention = property
         .name
@@ -155,7 +170,17 @@ fn value(property: &Property, config: &ServerConfig, state: &TopicState<'_>) -> 
         .filter(|_| value.as_i64() == Some(AS_RETENTION))
         .and_then(|name| properties().find(Scope::Topic, name));
 
-    whole_retention.map_or(value, |whole| self::value(whole, config, state))
+    whole_retention.map_or(Some(value), |whole| self::value(whole, config, state))
+}
+
+/// The default that the brokers use. It usually stands only in their files, so a node that is no broker knows it only
+/// if it has been told.
+fn known_default(property: &Property, config: &ServerConfig) -> Option<Value> {
+    let is_set = |synonym: &Synonym| config.set_values().contains_key(synonym.name);
+    let is_known =
+        config.roles.broker || property.synonyms.is_empty() || property.synonyms.iter().any(is_set);
+
+    is_known.then(|| broker_default(property, |name| config.value(name).clone()))
 }
 
 fn own_value(property: &Property, state: &TopicState<'_>) -> Option<Value> {
@@ -167,16 +192,12 @@ fn own_value(property: &Property, state: &TopicState<'_>) -> Option<Value> {
 }
 
 fn describe_setting(property: &Property, config: &ServerConfig, state: &TopicState<'_>) -> String {
-    let source = match own_value(property, state) {
-        Some(_) => "",
-        None => " by default",
-    };
-
-    format!(
-        "{}={}{source}",
-        property.name,
-        value(property, config, state)
-    )
+    let name = property.name;
+    match (value(property, config, state), own_value(property, state)) {
+        (Some(value), Some(_)) => format!("{name}={value}"),
+        (Some(value), None) => format!("{name}={value} by default"),
+        (None, _) => format!("the brokers' default of {name}, which the controller does not know"),
+    }
 }
 
 /// The elements of a list, or else the value itself. An empty list is a value of its own.

@@ -270,5 +270,51 @@ fn stored_rule_that_a_new_file_contradicts_costs_no_other_setting() {
     assert!(warnings.concat().contains("contradicts"), "{warnings:?}");
 
     stored.insert("num.io.threads".to_owned(), "6".to_owned());
-    assert!(validate_dynamic_settings(&config, Layer::Default, &stored).is_ok());
+    stored.extend(rules("protected=true"));
+    let changed = validate_dynamic_settings(&config, Layer::Default, &stored).unwrap();
+    assert_eq!(changed.topic_rules.mistakes().len(), 1);
+}
+
+#[test]
+fn controller_that_is_no_broker_trusts_only_a_default_that_it_was_given() {
+    let mut controller = resolve("config.retention.ms.min=1000").unwrap();
+    controller.roles.broker = false;
+
+    let is_allowed = |config: &ServerConfig, before: Option<&str>, after: &str| {
+        let (before, after) = (before.map(map), map(after));
+        let state = |overrides| TopicState {
+            partitions: 1,
+            replicas: 1,
+            overrides,
+        };
+
+        config
+            .topic_rules
+            .violation(
+                config,
+                "a",
+                before.as_ref().map(state).as_ref(),
+                &state(&after),
+            )
+            .is_none()
+    };
+
+    for (before, after, expected) in [
+        (None, "", false),
+        (None, "retention.ms=1000", true),
+        (Some("retention.ms=1000"), "", false),
+        (Some(""), "segment.ms=5", true),
+        (Some(""), "retention.ms=999", false),
+    ] {
+        assert_eq!(
+            is_allowed(&controller, before, after),
+            expected,
+            "{before:?} {after}"
+        );
+    }
+
+    let (layers, _) = DynamicLayers::of_stored(map("log.retention.ms=1000"), BTreeMap::new());
+    let (mut informed, _) = controller.with_layers(&layers).unwrap();
+    informed.roles.broker = false;
+    assert!(is_allowed(&informed, None, ""));
 }

@@ -162,7 +162,7 @@ fn reassign(cluster: &mut Cluster, replicas: Option<&[i32]>) -> Outcome {
         topics: vec![ReassignableTopic {
             name: "old".to_owned(),
             partitions: vec![ReassignablePartition {
-                partition_index: 1,
+                partition_index: 0,
                 replicas: replicas.map(<[i32]>::to_vec),
             }],
         }],
@@ -239,6 +239,14 @@ fn reassignment_may_keep_or_improve_the_replication_factor_and_be_cancelled() {
 }
 
 #[test]
+fn new_partition_does_not_keep_the_replicas_of_a_move_against_a_rule() {
+    let mut cluster = with_rules(&["topic.rules.replication.factor.max=1"]);
+    assert_eq!(reassign(&mut cluster, Some(&[2])), DONE);
+
+    assert_refused(grow(&mut cluster, "old", 3), "a replication factor of 2");
+}
+
+#[test]
 fn setting_cannot_be_changed_or_removed_against_a_rule() {
     let mut cluster = with_rules(&["topic.rules.config.retention.ms.max=1000"]);
 
@@ -309,12 +317,6 @@ fn client_gains_no_exemption_by_a_name() {
     );
     assert_eq!(grow(&mut cluster, "__consumer_offsets", 60), DONE);
 
-    // A client chooses the name of a dead-letter topic, which a node creates.
-    assert_ne!(
-        cluster.create(vec![new_topic("letters", 1, 2)])[0].error_code,
-        0
-    );
-
     let of_registry = |name, partitions, replicas| {
         with_configs(
             new_topic(name, partitions, replicas),
@@ -341,7 +343,7 @@ fn client_gains_no_exemption_by_a_name() {
 }
 
 #[test]
-fn mirrors_and_restores_are_exempt() {
+fn nodes_mirrors_and_restores_are_exempt() {
     let cluster = with_rules(&["topic.rules.partitions.max=1"]);
     let config = effective(&cluster);
     let overrides = Default::default();
@@ -349,7 +351,8 @@ fn mirrors_and_restores_are_exempt() {
 
     for (origin, is_allowed) in [
         (Origin::Client, false),
-        (Origin::Node, false),
+        (Origin::DirectClient, false),
+        (Origin::Node, true),
         (Origin::Mirror, true),
         (Origin::Restore, true),
     ] {

@@ -91,6 +91,7 @@ finding_codes! {
     ReplicaOffline = "replica-offline", Warning, Fails;
     ClockAhead = "clock-ahead", Warning, Fails;
     ClockBehind = "clock-behind", Warning, Fails;
+    TopicRuleInvalid = "topic-rule-invalid", Warning, Fails;
     TopicRulesIgnored = "topic-rules-ignored", Warning, Fails;
     TopicRulesDiffer = "topic-rules-differ", Warning, Fails;
     TooFewBrokers = "too-few-brokers", Critical, FailsAndWaits;
