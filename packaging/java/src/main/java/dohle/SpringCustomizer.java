@@ -46,20 +46,20 @@ record SpringCustomizer(DohleTest options) implements ContextCustomizer {
         security.remove("bootstrap.servers");
         security.putIfAbsent("security.protocol", "PLAINTEXT");
         security.forEach((name, value) -> putForAllClients(properties, "properties." + name, value.toString()));
-        properties.put(PREFIX + "security.protocol", security.get("security.protocol"));
+        putForAllClients(properties, "security.protocol", security.get("security.protocol").toString());
 
         // An address among the raw properties of a client takes precedence over Spring's own setting.
-        for (String client : List.of("", "producer.", "consumer.", "streams.")) {
+        for (String client : List.of("", "admin.", "producer.", "consumer.", "streams.")) {
             properties.put(PREFIX + client + "properties.bootstrap.servers", "${" + PREFIX + client + BROKERS + "}");
         }
 
         return properties;
     }
 
-    /** An address for one kind of client takes precedence, and would lead the test to the application's real cluster. */
+    /** A setting for one kind of client takes precedence, and would lead the test to the application's real cluster. */
     private static void putForAllClients(Map<String, Object> properties, String name, String value) {
         properties.put(PREFIX + name, value);
-        for (String client : List.of("producer.", "consumer.", "streams.")) {
+        for (String client : List.of("admin.", "producer.", "consumer.", "streams.")) {
             properties.put(PREFIX + client + name, "${" + PREFIX + name + "}");
         }
     }
