@@ -44,7 +44,7 @@ pub(crate) enum Command {
     /// Format and inspect the log directories of a node
     #[command(subcommand)]
     Storage(StorageCommand),
-    /// Bring a cluster back after it has lost the majority of its controllers, or their addresses
+    /// Recover from lost controllers, damaged records, or trouble with the bucket
     #[command(subcommand, after_help = RECOVER_HELP)]
     Recover(RecoverCommand),
     Restore(dohle_offline_tools::restore::RestoreOptions),
@@ -86,12 +86,17 @@ pub(crate) enum RecoverCommand {
 }
 
 const RECOVER_HELP: &str = "\
-If the missing controllers can return with their disks, start them instead: that loses nothing. Otherwise:
+If lost controllers can return with their disks, start them: that loses nothing. Otherwise:
   1. Stop all nodes, and `inspect` those that have kept their disks.
-  2. `rebuild` the quorum from the latest metadata, and start that controller.
-  3. Let the other controllers `join`, and start them and the brokers.
+  2. `rebuild` the quorum from the latest metadata, on one controller.
+  3. Let the other controllers `join`, and start all nodes.
   4. Restore the `topics` that the metadata lacks.
-Each command shows what it will do before it asks, deletes nothing, and can be repeated after an interruption.";
+`rebuild` and `join` keep the former metadata, and can be repeated after an interruption.
+
+For damaged records, run `check` first. Three commands can cost records, so read their plans with --dry-run:
+  - `accept-loss` gives up the damaged records.
+  - After `manifest`, a leader deletes the records before the first one that the new manifest lists.
+  - After `claim-bucket`, this cluster's retention applies to the records in the bucket, also to another cluster's.";
 
 /// Lists Kafka's tools, which have options of their own.
 fn tools() -> String {
