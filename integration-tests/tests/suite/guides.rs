@@ -30,6 +30,19 @@ use terminal::Terminal;
 type Guide = (&'static str, Option<&'static str>);
 
 const QUICK_START: Guide = ("README.md", Some("Quick start"));
+const RECOVERY_EXERCISE: Guide = ("docs/guides/recovery-exercise.md", None);
+
+/// The commands of this page are for several machines, so they are tested through the exercise.
+const RECOVERY_PROCEDURES: Guide = ("docs/disaster-recovery.md", None);
+
+/// What a reader replaces in the procedures of a recovery, and what the exercise has in its place.
+const RECOVERY_PLACEHOLDERS: [(&str, &str); 5] = [
+    ("CLUSTER_ID", "$cluster_id"),
+    ("host1:9092", "$brokers"),
+    ("@host", "@127.0.0."),
+    ("/var/lib/dohle", "data"),
+    ("BROKER_FOLDER", "../node-4/data"),
+];
 
 /// Each test follows its guides one after the other in the same folder.
 const TESTS: [(&str, &[Guide]); 13] = [
@@ -46,7 +59,7 @@ const TESTS: [(&str, &[Guide]); 13] = [
         "one_node_becomes_three",
         &[QUICK_START, ("docs/guides/one-node-to-three.md", None)],
     ),
-    ("disaster_recovery", &[("docs/disaster-recovery.md", None)]),
+    ("disaster_recovery", &[RECOVERY_EXERCISE]),
     ("tiered_storage", &[("docs/guides/tiered-storage.md", None)]),
     ("mirror_trial", &[("docs/guides/mirror-trial.md", None)]),
     (
@@ -76,6 +89,11 @@ pub(crate) fn trials() -> Vec<Trial> {
             in_terminal(|terminal| guides.iter().try_for_each(|guide| follow(*guide, terminal)))
         })
     }));
+
+    trials.push(trial(
+        "guides::exercise_runs_every_command_of_the_recovery_procedures",
+        check_recovery_procedures,
+    ));
 
     trials.extend(applications::trials());
     trials.extend(in_your_tests::trials());
@@ -107,6 +125,29 @@ fn in_terminal(body: impl FnOnce(&mut Terminal) -> Result<()>) -> Result<Complet
 fn steps_of((file, section): Guide) -> Result<Vec<Step>> {
     let text = fs::read_to_string(package_folder().join("..").join(file)).context(file)?;
     page::steps(&text, section).context(file)
+}
+
+/// Checks that the exercise has each command of the procedures, and in their order.
+fn check_recovery_procedures() -> Result<Completion> {
+    let exercise = steps_of(RECOVERY_EXERCISE)?;
+    let mut remaining = exercise.iter().flat_map(|step| step.commands.lines());
+
+    for step in steps_of(RECOVERY_PROCEDURES)? {
+        let place = format!("{}:{}", RECOVERY_PROCEDURES.0, step.line);
+        ensure!(step.output.is_none(), "{place}: nothing checks this output");
+
+        for printed in step.commands.lines() {
+            let mut command = printed.trim().to_owned();
+            for (placeholder, value) in RECOVERY_PLACEHOLDERS {
+                command = command.replace(placeholder, value);
+            }
+
+            let is_run = remaining.any(|line| line.contains(command.as_str()));
+            ensure!(is_run, "{place}: the exercise does not run `{command}`");
+        }
+    }
+
+    Ok(Completion::Completed)
 }
 
 fn follow(guide @ (file, _): Guide, terminal: &mut Terminal) -> Result<()> {
