@@ -67,7 +67,7 @@ fn every_wait_has_a_finding_that_fails_the_status_and_ends_by_itself_or_names_it
             };
             wait_count += 1;
 
-            let finding = format!("| `{}` | critical | yes |", finding_of(wait));
+            let finding = format!("| `{}` | critical, awaited |", finding_of(wait));
             assert!(FINDINGS.contains(&finding), "{wait:?} has no finding");
 
             let names_command = wait.to_string().contains("`dohle ");

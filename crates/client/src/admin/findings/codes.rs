@@ -52,7 +52,7 @@ macro_rules! finding_codes {
         }
 
         impl FindingCode {
-            /// All codes, in the order of the manual.
+            /// All codes.
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
             /// The code as it is printed.
@@ -178,33 +178,31 @@ mod tests {
         }
     }
 
+    /// The manual states this rule instead of giving the exit status of each code.
+    #[test]
+    fn all_but_the_notes_and_one_code_fail_the_status() {
+        for code in FindingCode::ALL {
+            let is_exempt =
+                code.severity() == Severity::Note || *code == FindingCode::TransactionsUnknown;
+            assert_eq!(code.fails_status(), !is_exempt, "{code:?}");
+        }
+    }
+
     /// The manual is what keeps a code's name, severity and effect from changing unnoticed.
     #[test]
-    fn manual_has_each_code_with_its_severity_and_its_effect() {
+    fn manual_has_one_entry_for_each_code_with_its_severity_its_meaning_and_its_remedy() {
         let manual = include_str!("../../../../../docs/findings.md");
-        let yes_or_no = |holds| if holds { "yes" } else { "no" };
         for code in FindingCode::ALL {
-            let fails = yes_or_no(code.fails_status());
-            let waits = yes_or_no(code.is_awaited());
-            let row = format!(
-                "| `{}` | {} | {fails} | {waits} |",
-                code.name(),
-                code.severity().name()
-            );
-            assert!(manual.contains(&row), "docs/findings.md lacks {row}");
+            let mark = if code.is_awaited() { ", awaited" } else { "" };
+            let start = format!("| `{}` | {}{mark} | ", code.name(), code.severity().name());
+            let rest = manual.lines().find_map(|line| line.strip_prefix(&start));
+            assert!(rest.is_some(), "docs/findings.md lacks {start}");
+
+            let cells = rest.unwrap_or_default().split('|');
+            let filled = cells.filter(|cell| !cell.trim().is_empty());
+            assert_eq!(filled.count(), 2, "{code:?} needs a meaning and a remedy");
         }
 
         assert_eq!(manual.matches("\n| `").count(), FindingCode::ALL.len());
-    }
-
-    #[test]
-    fn troubleshooting_has_an_entry_for_each_code() {
-        let manual = include_str!("../../../../../docs/troubleshooting.md");
-        for code in FindingCode::ALL {
-            assert!(
-                manual.contains(&format!("\n| `{}` | ", code.name())),
-                "docs/troubleshooting.md lacks {code:?}"
-            );
-        }
     }
 }
