@@ -183,6 +183,18 @@ mod tests {
         Ok(content)
     }
 
+    /// Whether a byte of a frame with block checksums is in the header of a block. No checksum covers those, so damage
+    /// there may end the frame early, or mark a compressed block as stored. Only the checksum of the batch shows that.
+    fn is_in_block_header(frame: &[u8], has_size: bool, at: usize) -> bool {
+        let mut start = if has_size { 15 } else { 7 };
+        while start + 4 <= at {
+            let head = u32::from_le_bytes(*frame[start..].first_chunk().unwrap());
+            start += 4 + (head & !STORED) as usize + 4;
+        }
+
+        start <= at
+    }
+
     proptest! {
         #[test]
         fn frames_round_trip_and_checksums_detect_damage(
@@ -205,10 +217,14 @@ mod tests {
             encoder.write_all(&content).unwrap();
             let mut frame = encoder.finish().unwrap();
             prop_assert_eq!(&read(&frame).unwrap(), &content);
+
             let at = damage.0.index(frame.len());
+            let is_covered = has_checksums && !is_in_block_header(&frame, has_size, at);
             frame[at] ^= damage.1;
-            let damaged = read(&frame);
-            prop_assert!(!has_checksums || damaged.is_err() || damaged.unwrap() == content);
+
+            if let Ok(damaged) = read(&frame) {
+                prop_assert!(!is_covered || damaged == content);
+            }
         }
     }
 }
