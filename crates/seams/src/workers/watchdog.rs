@@ -33,6 +33,10 @@ const THREADS_MAX: usize = 1 << 20;
 /// The runtime may start this many threads beyond those that wait for disks. Without a free one, nothing would take
 /// over the tasks and sockets of a worker that begins to wait.
 const FREE_THREADS: usize = 8;
+/// How long such a thread waits for another turn before it exits. While workers avoid disks, each send of records
+/// passes a worker's tasks to the next idle thread, and the allocator keeps megabytes for each thread that has run
+/// them. With tokio's ten seconds, a busy node with a slow disk collects over a hundred threads.
+const IDLE_THREAD_LIFE: Duration = Duration::from_millis(10);
 
 /// A runtime whose tasks go on while some of them wait for a disk.
 #[derive(Debug)]
@@ -88,6 +92,7 @@ impl DataRuntime {
         let runtime = Builder::new_multi_thread()
             .worker_threads(2 * count)
             .max_blocking_threads(waiting_max + FREE_THREADS)
+            .thread_keep_alive(IDLE_THREAD_LIFE)
             .thread_name(name)
             .on_thread_start(move || register(&all))
             .enable_all()
