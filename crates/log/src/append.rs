@@ -336,6 +336,7 @@ impl PartitionLog {
         write
             .segment
             .append(&positions, self.index_interval_bytes());
+        self.note_written(start..end);
 
         self.publish_transactions(&write.segment, &std::mem::take(&mut write.aborted));
 

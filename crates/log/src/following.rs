@@ -215,6 +215,8 @@ impl PartitionLog {
             return Err(error);
         }
 
+        self.note_written(start..start + bytes.len() as u64);
+
         let mut end = start;
         let mut positions = Vec::with_capacity(headers.len());
         let mut rest = bytes;

@@ -57,6 +57,7 @@ mod segment;
 mod set_aside;
 mod verification;
 mod waiting;
+mod writeback;
 
 pub use append::LogAppendInfo;
 pub use compaction::key_offsets::KeyMemory;
@@ -99,3 +100,4 @@ pub use segment::transaction_index::AbortedTransaction;
 pub use set_aside::folders::{SetAsideCause, SetAsideFolder, SetAsideOutcome, SetAsideWriter};
 pub use verification::{CheckedAmount, Finding, StoredLog, StoredLogs};
 pub use waiting::Waiting;
+pub use writeback::Writeback;

@@ -304,6 +304,7 @@ impl Partition {
             if log.take_rolled() || needs_flush {
                 self.flush_in_background();
             }
+            self.write_back_in_background(log);
 
             if appended.is_err() {
                 // An empty log may have moved back to its first batch, which then did not fit on the disk.

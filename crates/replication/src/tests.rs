@@ -15,6 +15,7 @@ mod removal;
 mod resync;
 mod set_aside;
 mod storage;
+mod writeback;
 
 use std::path::Path;
 use std::sync::Arc;

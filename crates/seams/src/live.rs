@@ -9,6 +9,7 @@ mod thread_pool;
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, IoSlice};
+use std::num::NonZeroU64;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
@@ -153,6 +154,10 @@ impl DiskFile for LiveFile {
 
     fn sync(&self) -> io::Result<()> {
         self.0.sync_data()
+    }
+
+    fn start_writeback(&self, end: NonZeroU64) -> io::Result<()> {
+        os::start_writeback(&self.0, end)
     }
 
     fn size_bytes(&self) -> io::Result<u64> {

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::io::{self, IoSlice};
+use std::num::NonZeroU64;
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -183,6 +184,10 @@ impl DiskFile for NamedFile {
 
     fn sync(&self) -> io::Result<()> {
         named(&self.path, self.file.sync())
+    }
+
+    fn start_writeback(&self, end: NonZeroU64) -> io::Result<()> {
+        named(&self.path, self.file.start_writeback(end))
     }
 
     fn size_bytes(&self) -> io::Result<u64> {

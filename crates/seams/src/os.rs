@@ -8,6 +8,7 @@ mod portable;
 
 use std::fs::File;
 use std::io::{self, IoSlice};
+use std::num::NonZeroU64;
 use std::os::fd::BorrowedFd;
 use std::sync::LazyLock;
 
@@ -57,6 +58,12 @@ pub(crate) fn bypass_cache(file: &File, is_bypassed: bool) -> io::Result<()> {
 /// Allocates blocks without changing the size of the file, where the system can.
 pub(crate) fn reserve(file: &File, position: u64, size_bytes: u64) -> io::Result<()> {
     of_this_system!(reserve(file, position, size_bytes))
+}
+
+/// Starts writing the dirty pages before `end` to the disk. The fallback leaves that to the system: POSIX only has a
+/// sync, which is expensive, and would take the error that the next sync has to report.
+pub(crate) fn start_writeback(file: &File, end: NonZeroU64) -> io::Result<()> {
+    of_this_system!(start_writeback(file, end))
 }
 
 /// Advises the system to read a region ahead.

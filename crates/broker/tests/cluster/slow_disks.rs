@@ -6,6 +6,7 @@
 
 use std::cell::Cell;
 use std::io::{self, IoSlice};
+use std::num::NonZeroU64;
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -146,6 +147,11 @@ impl DiskFile for PacedFile {
     fn sync(&self) -> io::Result<()> {
         self.pace.sync()?;
         self.file.sync()
+    }
+
+    fn start_writeback(&self, end: NonZeroU64) -> io::Result<()> {
+        self.pace.operate()?;
+        self.file.start_writeback(end)
     }
 
     fn size_bytes(&self) -> io::Result<u64> {

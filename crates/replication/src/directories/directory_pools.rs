@@ -17,6 +17,8 @@ use crate::replica_manager::ReplicaManager;
 const THREADS_MAX: usize = 16;
 /// No request waits for deletions, and a disk that deletes large files has less time for others.
 const DELETION_THREADS_MAX: usize = 2;
+/// A writeback only hands pages to the disk, so one thread keeps that busy.
+const WRITEBACK_THREADS_MAX: usize = 1;
 /// Uploads mostly wait for the network.
 const TIERING_THREADS_MAX: usize = 4;
 /// How often the patience with a disk that makes progress is renewed. Reads from memory may finish while the disk
@@ -31,6 +33,8 @@ pub struct DirectoryPools {
     pub appends: Arc<dyn Offload>,
     /// Makes appended records durable, for producers and leaders that wait for this.
     pub flushes: Arc<dyn Offload>,
+    /// Starts the writeback of appended records. Nobody waits for this.
+    pub writebacks: Arc<dyn Offload>,
     /// Loads records for consumers. They may ask for any amount of old ones.
     pub fetches: Arc<dyn Offload>,
     /// All other reads: records for followers and coordinators, offsets by time, producer states.
@@ -112,6 +116,7 @@ impl DirectoryPools {
         Self {
             appends: offload.pool("appends", THREADS_MAX),
             flushes: offload.pool("flushes", THREADS_MAX),
+            writebacks: offload.pool("writebacks", WRITEBACK_THREADS_MAX),
             fetches: offload.pool("fetches", THREADS_MAX),
             reads: offload.pool("reads", THREADS_MAX),
             roles: offload.pool("roles", THREADS_MAX),

@@ -278,6 +278,8 @@ impl Partition {
         if !appended.is_empty() {
             self.finish_appends(leadership, appended);
         }
+
+        self.write_back_in_background(log);
     }
 
     fn not_written(&self, error: &Arc<io::Error>) -> ProduceError {

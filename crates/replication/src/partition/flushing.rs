@@ -199,6 +199,23 @@ impl Partition {
         }
     }
 
+    /// Starts the writeback of what appends have finished, if there is any. A disk that is only slow at this does not
+    /// count as stalled, because no record waits for it.
+    pub(crate) fn write_back_in_background(&self, log: &mut PartitionLog) {
+        let Some(writeback) = log.take_writeback() else {
+            return;
+        };
+
+        let this = self.this.clone();
+        self.directory().pools().writebacks.spawn(Box::new(move || {
+            if let Err(error) = writeback.run()
+                && let Some(this) = this.upgrade()
+            {
+                this.fail(&error);
+            }
+        }));
+    }
+
     fn queue_flush(&self) {
         if let Some(this) = self.this.upgrade() {
             self.directory()

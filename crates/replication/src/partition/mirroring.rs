@@ -314,6 +314,7 @@ impl Partition {
         if log.take_rolled() || needs_flush {
             self.flush_in_background();
         }
+        self.write_back_in_background(log);
 
         written
     }

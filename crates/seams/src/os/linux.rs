@@ -4,10 +4,11 @@
     reason = "this module implements the abstractions of the operating system"
 )]
 
+use std::ffi::{c_int, c_uint};
 use std::fs::File;
 use std::io::{self, IoSlice, IoSliceMut};
 use std::num::NonZeroU64;
-use std::os::fd::BorrowedFd;
+use std::os::fd::{AsRawFd, BorrowedFd};
 use std::os::unix::fs::FileExt;
 
 use rustix::fs::{Advice, FallocateFlags, FlockOperation, OFlags};
@@ -15,6 +16,16 @@ use rustix::io::{Errno, ReadWriteFlags, retry_on_intr};
 use rustix::net::{SendAncillaryBuffer, SendFlags};
 use rustix::process::Signal;
 use rustix::rand::GetRandomFlags;
+
+/// Starts the writes. Only the flags that wait for them would mark an error of the file as reported.
+const SYNC_FILE_RANGE_WRITE: c_uint = 2;
+
+// SAFETY: The signature is that of `fcntl.h`. The function takes no pointer, and changes neither the content of a file
+// nor a descriptor. rustix has no call for it.
+#[expect(unsafe_code, reason = "calls the C library")]
+unsafe extern "C" {
+    safe fn sync_file_range(file: c_int, position: i64, size_bytes: i64, flags: c_uint) -> c_int;
+}
 
 pub(super) fn add_flock(file: &File) -> io::Result<()> {
     // NFS clients implement `flock` with the other kind of lock, which would conflict with the one that the file has.
@@ -62,6 +73,20 @@ pub(super) fn reserve(file: &File, position: u64, size_bytes: u64) -> io::Result
     match rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, position, size_bytes) {
         Ok(()) | Err(Errno::OPNOTSUPP) => Ok(()),
         Err(error) => Err(error.into()),
+    }
+}
+
+pub(super) fn start_writeback(file: &File, end: NonZeroU64) -> io::Result<()> {
+    let size_bytes = i64::try_from(end.get()).map_err(io::Error::other)?;
+    if sync_file_range(file.as_raw_fd(), 0, size_bytes, SYNC_FILE_RANGE_WRITE) == 0 {
+        return Ok(());
+    }
+
+    let error = io::Error::last_os_error();
+    match Errno::from_io_error(&error) {
+        Some(Errno::IO | Errno::NOSPC | Errno::DQUOT) => Err(error),
+        // The pages are still dirty. For example, a sandbox may lack the call, or forbid it.
+        _ => Ok(()),
     }
 }
 

@@ -6,6 +6,7 @@
 
 use std::fs::File;
 use std::io::{self, IoSlice, Read};
+use std::num::NonZeroU64;
 use std::os::fd::BorrowedFd;
 use std::os::unix::fs::FileExt;
 use std::sync::OnceLock;
@@ -36,6 +37,10 @@ pub(super) fn bypass_cache(_: &File, is_bypassed: bool) -> io::Result<()> {
 
 /// `posix_fallocate` would change the size of the file.
 pub(super) fn reserve(_: &File, _: u64, _: u64) -> io::Result<()> {
+    Ok(())
+}
+
+pub(super) fn start_writeback(_: &File, _: NonZeroU64) -> io::Result<()> {
     Ok(())
 }
 

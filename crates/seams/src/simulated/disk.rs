@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::io::{self, IoSlice};
+use std::num::NonZeroU64;
 use std::ops::Bound;
 use std::os::fd::BorrowedFd;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -73,6 +74,8 @@ struct Inode {
     durable: Content,
     /// The changes since then, in order.
     changes: Vec<Change>,
+    /// The end of each writeback that was started, in order.
+    writebacks: Vec<u64>,
     /// Whether the file is not in the page cache. Reset by the next read.
     is_cold: bool,
     /// Whether reads fail.
@@ -299,6 +302,17 @@ impl SimulatedDisk {
         Arc::strong_count(&self.state.lock().open_files) - 1
     }
 
+    /// Returns the end of each writeback that was started for a file, in order.
+    ///
+    /// # Panics
+    /// If the file does not exist.
+    #[must_use]
+    pub fn writebacks(&self, path: &Path) -> Vec<u64> {
+        let state = self.state.lock();
+        let inode = state.files.get(path.as_os_str()).expect("the file exists");
+        inode.lock().writebacks.clone()
+    }
+
     /// Makes every read of a file fail, as a damaged sector does.
     ///
     /// # Panics
@@ -442,6 +456,13 @@ impl DiskFile for SimulatedFile {
         } = &mut *self.inode.lock();
         changes.drain(..).for_each(|change| change.apply(durable));
 
+        Ok(())
+    }
+
+    fn start_writeback(&self, end: NonZeroU64) -> io::Result<()> {
+        self.alive()?;
+        self.state.lock().change()?;
+        self.inode.lock().writebacks.push(end.get());
         Ok(())
     }
 
