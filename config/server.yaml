@@ -3,7 +3,7 @@
 #   dohle storage format --standalone --cluster-id "$(dohle storage random-uuid)" --config config/server.yaml
 #   dohle server --config config/server.yaml
 #
-# Names are flat (`num.io.threads: 8`) or nested; lists are sequences or separated by commas.
+# Names are flat (`node.id: 1`) or nested; lists are sequences or separated by commas.
 
 process.roles: [broker, controller]
 node.id: 1
@@ -27,8 +27,8 @@ advertised.listeners:
 inter.broker.listener.name: PLAINTEXT
 listener.security.protocol.map: PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT
 
-# Maximum number of workers; there is at most one per core.
-num.io.threads: 8
+# A node has one worker for each core. This setting limits their number.
+#num.io.threads: 8
 
 # Size in bytes of the largest request.
 socket:

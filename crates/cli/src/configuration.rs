@@ -102,6 +102,11 @@ pub(crate) fn load(
         settings.set_override(text)?;
     }
 
+    // This respects the affinity of the process, and the CPU limit of its cgroup.
+    if let Ok(cores) = std::thread::available_parallelism() {
+        settings.set_available_cores(cores);
+    }
+
     #[cfg(target_os = "linux")]
     if let Some(limit_bytes) = crate::cgroup::memory_limit() {
         settings.set_memory_limit(limit_bytes);

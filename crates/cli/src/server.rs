@@ -2,7 +2,6 @@
 //! stopped.
 
 use std::io;
-use std::num::NonZero;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -73,10 +72,17 @@ pub(crate) fn run(options: &ServerOptions, started: Instant) -> anyhow::Result<E
     let open_files_max = raise_open_files_limit();
     adopt_memory_budget(&config);
 
+    tracing::info!(
+        cpu.cores = config.cores(),
+        workers = config.workers(),
+        num.replica.fetchers = config.replica_fetchers(),
+        "numbers of threads"
+    );
+
     let waiting_max = config
         .memory_budget()
         .map_or(usize::MAX, |budget| budget.waiting_threads);
-    let data = DataRuntime::start_with_at_most("dohle-data", data_workers(&config), waiting_max)
+    let data = DataRuntime::start_with_at_most("dohle-data", config.workers(), waiting_max)
         .context("cannot start the data runtime")?;
     let control = control_runtime().context("cannot start the control runtime")?;
 
@@ -137,14 +143,6 @@ fn adopt_memory_budget(config: &ServerConfig) {
         log.cleaner.dedupe.buffer.size = config.log_cleaner_dedupe_buffer_size,
         "memory is limited"
     );
-}
-
-/// Returns the number of workers: one per core, but at most `num.io.threads`.
-fn data_workers(config: &ServerConfig) -> usize {
-    let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
-    cores
-        .min(usize::try_from(config.num_io_threads).unwrap_or(1))
-        .max(1)
 }
 
 fn control_runtime() -> io::Result<Runtime> {

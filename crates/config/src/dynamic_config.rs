@@ -8,14 +8,10 @@ use crate::server_config::ServerConfig;
 use crate::settings::ConfigErrors;
 
 /// Settings that Kafka applies while running. Here they are fixed by the time the metadata has been read.
-const SETTLED_AT_START: [(&str, &str); 3] = [
+const SETTLED_AT_START: [(&str, &str); 2] = [
     (
         "num.io.threads",
         "the number of workers depends on the cores and the settings file",
-    ),
-    (
-        "num.network.threads",
-        "the number of workers depends on the cores",
     ),
     (
         "num.recovery.threads.per.data.dir",

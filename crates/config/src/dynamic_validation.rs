@@ -1,8 +1,9 @@
 //! Validation of dynamic broker settings: Kafka's checks, in Kafka's order and with its messages, followed by checks
-//! for features that are not supported yet.
+//! for features that Dohle lacks.
 
 use std::collections::BTreeMap;
 
+use crate::cores::REPLICA_FETCHERS;
 use crate::dynamic_layers::Layer;
 use crate::dynamic_rules::{
     base_name, find_dynamic, in_order_of_java, is_per_broker, is_read_only, listener_and_rest,
@@ -50,7 +51,7 @@ pub enum DynamicSettingError {
 /// Thread counts that can at most be halved or doubled in one change.
 const THREAD_POOLS: [&str; 4] = [
     "num.io.threads",
-    "num.replica.fetchers",
+    REPLICA_FETCHERS,
     "num.recovery.threads.per.data.dir",
     "background.threads",
 ];
@@ -233,7 +234,8 @@ fn check_changes(current: &ServerConfig, new: &ServerConfig) -> Result<(), Dynam
     check_cleaner_threads(current, new)?;
 
     for name in THREAD_POOLS {
-        check_threads(name, current.value(name).as_i64(), new.value(name).as_i64())?;
+        let after = new.value(name).as_i64();
+        check_threads(name, threads_before(current, name, after), after)?;
     }
 
     check_local_retention(current, new)
@@ -244,6 +246,18 @@ fn check_changes(current: &ServerConfig, new: &ServerConfig) -> Result<(), Dynam
     }
 
     Ok(())
+}
+
+/// The number of threads that a change to `after` is compared with. A node may run more replica fetchers than Kafka's
+/// default. Scripts start from that default and operators from the real number, so the nearer of the two counts.
+fn threads_before(current: &ServerConfig, name: &str, after: Option<i64>) -> Option<i64> {
+    let described = current.value(name).as_i64()?;
+    if name != REPLICA_FETCHERS {
+        return Some(described);
+    }
+
+    let running = i64::try_from(current.replica_fetchers()).ok()?;
+    Some(after?.min(running).max(described))
 }
 
 fn check_threads(
@@ -370,7 +384,7 @@ fn check_served(current: &ServerConfig, new: &ServerConfig) -> Result<(), Dynami
                 .is_ok_and(|value| value != property.default_value())
         {
             return Err(DynamicSettingError::NotSupported(format!(
-                "{rest} is not supported yet ({why}): {name}"
+                "{rest} is not supported ({why}): {name}"
             )));
         }
     }
@@ -693,12 +707,12 @@ mod tests {
             (
                 "principal.builder.class",
                 "x.Y",
-                "principal.builder.class is not supported yet",
+                "principal.builder.class is not supported",
             ),
             (
                 "listener.name.plaintext.principal.builder.class",
                 "x.Y",
-                "principal.builder.class is not supported yet",
+                "principal.builder.class is not supported",
             ),
             (
                 "listeners",

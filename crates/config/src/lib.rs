@@ -24,6 +24,7 @@ mod authorizer;
 mod broker_values;
 mod client_metrics_config;
 mod config_change;
+mod cores;
 pub mod describe;
 mod dynamic_config;
 mod dynamic_layers;

@@ -66,6 +66,9 @@ budgets! {
         // A busy connection with TLS takes about half of this, with the buffers of its socket.
         connections = OneFor(256 * KIB), "`max.connections`, unless you set it",
             "Further clients wait. The listener between brokers is exempt if clients use another one.";
+        // Each worker has buffers, and pages of its own in the allocator.
+        workers = OneFor(32 * MIB), "Workers beyond 8, unless you set `num.io.threads`",
+            "Further cores get no worker, and add no replica fetcher.";
     }
     "traffic" {
         requests_bytes = Bytes(1, 12), "Requests, until their records are written",
@@ -272,6 +275,7 @@ mod tests {
             dedupe_buffer_bytes: 16 * MIB,
             replica_fetch_bytes: 4 * MIB,
             connections: 1024,
+            workers: 8,
             requests_bytes: 22_369_621,
             paused_requests_bytes: 11_184_810,
             urgent_requests_bytes: 5_592_405,

@@ -82,7 +82,7 @@ pub enum Support {
         /// What is missing.
         why: &'static str,
     },
-    /// The property is not supported yet, and ignoring it would endanger security, roles or durability: a node does not
+    /// The property is not supported, and ignoring it would endanger security, roles or durability: a node does not
     /// start with a value other than the default.
     Refused {
         /// What is missing.

@@ -209,7 +209,7 @@ impl<'a> Resolution<'a> {
             }
 
             if names_foreign_handler(name, &setting.value) {
-                self.refuse(name, format!("{name} is not supported yet (Java classes cannot be loaded): remove it, or name Kafka's own handler for OAUTHBEARER"));
+                self.refuse(name, format!("{name} is not supported (Java classes cannot be loaded): remove it, or name Kafka's own handler for OAUTHBEARER"));
             }
 
             if setting.value.contains("${") && warns && !(is_dynamic && is_secret_of_store(name)) {
@@ -276,9 +276,7 @@ impl<'a> Resolution<'a> {
 
                 self.refuse(
                     name,
-                    format!(
-                        "{name} is not supported yet ({why}): remove it or {default}{substitute}"
-                    ),
+                    format!("{name} is not supported ({why}): remove it or {default}{substitute}"),
                 );
             }
         }

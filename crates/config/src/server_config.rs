@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -265,7 +266,6 @@ server_config! {
     metadata_max_idle_interval_ms: i32 = "metadata.max.idle.interval.ms",
     min_insync_replicas: i32 = "min.insync.replicas",
     num_io_threads: i32 = "num.io.threads",
-    num_network_threads: i32 = "num.network.threads",
     num_partitions: i32 = "num.partitions",
     num_recovery_threads_per_data_dir: i32 = "num.recovery.threads.per.data.dir",
     num_replica_fetchers: i32 = "num.replica.fetchers",
@@ -583,5 +583,10 @@ impl ServerConfig {
     /// The providers that the static settings define.
     pub(crate) fn providers(&self) -> &crate::Providers {
         &self.sources.file.providers
+    }
+
+    /// The number of cores that the process may use, if it is known.
+    pub(crate) fn available_cores(&self) -> Option<NonZeroUsize> {
+        self.sources.file.available_cores
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::num::NonZeroUsize;
 
 use crate::founders::{FOUNDERS, entries};
 use crate::references::Providers;
@@ -159,6 +160,8 @@ pub struct Settings {
     pub(crate) file: Option<String>,
     /// The config providers. They are known once the references are resolved.
     pub(crate) providers: Providers,
+    /// The number of cores that the process may use.
+    pub(crate) available_cores: Option<NonZeroUsize>,
 }
 
 impl Settings {

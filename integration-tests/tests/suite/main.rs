@@ -46,6 +46,7 @@ mod kills;
 mod large_records;
 mod limits;
 mod log_directories;
+mod many_cores;
 mod migration;
 mod mirror_command;
 mod mirror_reports;
@@ -121,6 +122,7 @@ fn main() -> anyhow::Result<ExitCode> {
     trials.extend(safe_stop::trials());
     trials.extend(hostile_bytes::trials(&suite));
     trials.extend(cold_reads::trials());
+    trials.extend(many_cores::trials());
     trials.extend(limits::trials(&suite));
     trials.extend(quotas::trials(&suite));
     trials.extend(scale::trials(&suite));

@@ -548,6 +548,7 @@ fn broker_state(
         .within(config.memory_budget()),
         large_batches: LargeBatchValidator::new(
             Arc::clone(&environment.offload),
+            config.cores(),
             config.memory_budget(),
         ),
         refusals: Refusals::default(),
@@ -883,7 +884,7 @@ fn replica_manager_options(
         broker_epoch: peers.broker_epoch,
         peers: Arc::clone(peers) as Arc<dyn Peers>,
         fetcher: FetcherSettings {
-            lanes: usize::try_from(config.num_replica_fetchers).unwrap_or(1),
+            lanes: config.replica_fetchers(),
             wait_max: milliseconds(config.replica_fetch_wait_max_ms),
             min_bytes: config.replica_fetch_min_bytes,
             partition_max_bytes: config.replica_fetch_max_bytes,

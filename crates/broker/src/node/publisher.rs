@@ -79,8 +79,7 @@ impl MetadataPublisher {
             let settings = self.settings.effective().load_full();
             self.replicas
                 .set_producer_id_expiration(i64::from(settings.producer_id_expiration_ms));
-            self.replicas
-                .set_fetcher_lanes(usize::try_from(settings.num_replica_fetchers).unwrap_or(1));
+            self.replicas.set_fetcher_lanes(settings.replica_fetchers());
 
             self.replicas.set_throttled_rates(&settings);
             self.replicas.set_followers_skip_uploaded(&settings);

@@ -1,7 +1,6 @@
 //! The rules by which batches are validated, and the validation of those that decompress to unusually large sizes: on
 //! the pool for blocking work, and only a few at a time.
 
-use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -29,13 +28,16 @@ pub(crate) struct LargeBatchValidator {
 
 impl LargeBatchValidator {
     /// Creates a limit of one validation per core, since each may use the memory of a codec's largest window.
-    pub(crate) fn new(offload: Arc<dyn Offload>, budget: Option<MemoryBudget>) -> Self {
-        let permits = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
+    pub(crate) fn new(
+        offload: Arc<dyn Offload>,
+        cores: usize,
+        budget: Option<MemoryBudget>,
+    ) -> Self {
         let decompressed_bytes = budget.map_or(usize::MAX, |budget| budget.decompressed_bytes);
         Self {
             offload,
-            permits: Semaphore::new(permits),
-            cores: u32::try_from(permits).unwrap_or(1),
+            permits: Semaphore::new(cores),
+            cores: u32::try_from(cores).unwrap_or(1),
             decompressed_bytes,
         }
     }

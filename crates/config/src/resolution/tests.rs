@@ -286,12 +286,12 @@ fn unsupported_settings_that_endanger_security_roles_or_durability_are_refused()
     );
     refused(
         &["create.topic.policy.class.name=x.Y"],
-        "create.topic.policy.class.name is not supported yet",
+        "create.topic.policy.class.name is not supported",
     );
 
     refused(
         &["ssl.engine.factory.class=x.Y"],
-        "ssl.engine.factory.class is not supported yet",
+        "ssl.engine.factory.class is not supported",
     );
 }
 
