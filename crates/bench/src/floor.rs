@@ -6,7 +6,6 @@
 
 mod connection;
 mod fetch;
-mod heartbeat;
 mod partition;
 mod produce;
 mod topics;

@@ -5,115 +5,101 @@
 pub(crate) struct Headline {
     /// The name of the case.
     pub(crate) case: &'static str,
+    /// Describes the load of the case.
+    pub(crate) load: &'static str,
     /// The name of its metric.
     pub(crate) metric: &'static str,
-    /// What the reader is told.
+    /// Describes the metric.
     pub(crate) label: &'static str,
 }
 
-const fn line(case: &'static str, metric: &'static str, label: &'static str) -> Headline {
+/// The name of a case, and the description of its load.
+type Load = (&'static str, &'static str);
+
+const BUSY: Load = ("cluster-10k", "Busy cluster, 10,000 records/s");
+const LINGERING: Load = ("cluster-20k-linger", "20,000 records/s with `linger.ms=5`");
+const FULL_SPEED: Load = ("cluster-keyed-full", "Full speed with keys");
+const IDLE: Load = ("idle-partitions", "6,000 mostly idle partitions");
+const FAILOVER: Load = ("failover", "`kill -9` of a leader");
+const START: Load = ("start-stop", "A single node");
+const KEYED: Load = (
+    "cluster-keyed-500",
+    "500 records/s with keys, 100 partitions",
+);
+const SYNCED: Load = ("cluster-keyed-500-flush", "The same, syncing each write");
+const BACKLOG: Load = ("cluster-backlog", "A backlog beside 5,000 new records/s");
+const SINGLE: Load = ("java-full", "A single node at full speed");
+
+const fn line((case, load): Load, metric: &'static str, label: &'static str) -> Headline {
     Headline {
         case,
+        load,
         metric,
         label,
     }
 }
 
-/// The lines of the README. They are fixed, whichever broker wins them.
-pub(crate) const HEADLINES: [Headline; 7] = [
-    line(
-        "cluster-10k",
-        "cpu_cores",
-        "Busy cluster, 10,000 records/s: CPU",
-    ),
-    line("cluster-10k", "p99_ms", "end-to-end p99"),
-    line("cluster-10k", "resident_mb", "memory"),
-    line(
-        "cluster-keyed-full",
-        "records_per_s",
-        "Busy cluster, full speed with keys",
-    ),
-    line(
-        "idle-partitions",
-        "cpu_cores",
-        "6,000 mostly idle partitions: CPU",
-    ),
-    line("failover", "pause_s", "Pause after `kill -9` of a leader"),
-    line("start-stop", "start_ms", "Start of a single node"),
+/// The lines of the README. They are fixed, whichever broker wins them. The README leaves out those without a ratio.
+pub(crate) const HEADLINES: [Headline; 10] = [
+    line(BUSY, "cpu_cores", "CPU"),
+    line(BUSY, "p99_ms", "end-to-end p99"),
+    line(BUSY, "resident_mb", "memory"),
+    line(LINGERING, "cpu_cores", "CPU"),
+    line(LINGERING, "p99_ms", "end-to-end p99"),
+    line(FULL_SPEED, "records_per_s", "throughput"),
+    line(FULL_SPEED, "resident_mb", "memory"),
+    line(IDLE, "cpu_cores", "CPU"),
+    line(FAILOVER, "pause_s", "pause"),
+    line(START, "start_ms", "start"),
 ];
 
 /// The lines that the first page of the benchmark adds.
-pub(crate) const FURTHER_LINES: [Headline; 20] = [
+pub(crate) const FURTHER_LINES: [Headline; 14] = [
+    line(BUSY, "p50_ms", "median latency"),
+    line(LINGERING, "p50_ms", "median latency"),
+    line(IDLE, "resident_mb", "memory"),
+    line(KEYED, "cpu_cores", "CPU"),
+    line(KEYED, "p50_ms", "median latency"),
+    line(KEYED, "p99_ms", "p99"),
+    line(SYNCED, "cpu_cores", "CPU"),
+    line(SYNCED, "p50_ms", "median latency"),
+    line(SYNCED, "p99_ms", "p99"),
+    line(BACKLOG, "shrinking_records_per_s", "it shrinks by"),
+    line(BACKLOG, "p99_ms", "p99 of the acknowledgements"),
     line(
-        "cluster-keyed-500",
-        "cpu_cores",
-        "4 producers with keys, 100 partitions, 500 records/s: CPU",
-    ),
-    line("cluster-keyed-500", "p50_ms", "median latency"),
-    line("cluster-keyed-500", "p99_ms", "p99"),
-    line(
-        "cluster-keyed-2k",
-        "cpu_cores",
-        "The same at 2,000 records/s: CPU",
-    ),
-    line("cluster-keyed-2k", "p50_ms", "median latency"),
-    line("cluster-keyed-2k", "p99_ms", "p99"),
-    line(
-        "cluster-keyed-2k-flush",
-        "cpu_cores",
-        "The same with `log.flush.interval.messages=1`: CPU",
-    ),
-    line("cluster-keyed-2k-flush", "p50_ms", "median latency"),
-    line("cluster-keyed-2k-flush", "p99_ms", "p99"),
-    line(
-        "cluster-50-producers",
-        "cpu_cores",
-        "50 producers with keys, 288 partitions, 2,000 records/s: CPU",
-    ),
-    line("cluster-50-producers", "p50_ms", "median latency"),
-    line("cluster-50-producers", "p99_ms", "p99"),
-    line(
-        "cluster-retention",
-        "before_p99_ms",
-        "5,000 records/s: p99 before retention deletes",
-    ),
-    line("cluster-retention", "p99_ms", "p99 while it deletes"),
-    line(
-        "cluster-backlog",
-        "shrinking_records_per_s",
-        "A backlog beside 5,000 new records/s shrinks by",
-    ),
-    line(
-        "cluster-backlog",
-        "p99_ms",
-        "p99 of the acknowledgements meanwhile",
-    ),
-    line(
-        "idle-partitions",
-        "resident_mb",
-        "6,000 mostly idle partitions: memory",
-    ),
-    line(
-        "java-full",
+        SINGLE,
         "cpu_s_per_million_records",
-        "A single node at full speed: CPU for a million records",
+        "CPU for a million records",
     ),
-    line("java-full", "records_per_s", "throughput"),
-    line("java-full", "resident_mb", "memory"),
+    line(SINGLE, "records_per_s", "throughput"),
+    line(SINGLE, "resident_mb", "memory"),
 ];
+
+/// The lines of the first page of the benchmark, with those of each case together.
+pub(crate) fn all_lines() -> Vec<Headline> {
+    let listed = [&HEADLINES[..], &FURTHER_LINES].concat();
+    let mut lines = listed.clone();
+    lines.sort_by_key(|line| listed.iter().position(|first| first.case == line.case));
+    lines
+}
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::rounds::required;
     use crate::rows::all;
 
     #[test]
-    fn every_line_is_a_metric_of_a_case_and_those_of_the_readme_get_five_rounds() {
+    fn every_line_is_a_metric_of_a_case_and_those_of_the_readme_get_five_rounds_or_three_minutes() {
         let specs: Vec<_> = all().iter().map(|case| case.spec()).collect();
         let spec = |line: &Headline| specs.iter().find(|spec| spec.name == line.case).unwrap();
-        for line in HEADLINES.iter().chain(&FURTHER_LINES) {
+        for line in &all_lines() {
             assert!(spec(line).metric(line.metric).is_some(), "{line:?}");
         }
-        assert!(HEADLINES.iter().all(|line| spec(line).headline));
+
+        for spec in HEADLINES.iter().map(spec) {
+            let rounds = if spec.seconds >= 60.0 { 3 } else { 5 };
+            assert_eq!(required(spec), rounds, "{}", spec.name);
+        }
     }
 }

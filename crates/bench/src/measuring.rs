@@ -23,6 +23,8 @@ const START_SECONDS: f64 = 12.0;
 const WARMING_PATIENCE: f64 = 4.0;
 /// Short cases may be warmed for this many seconds.
 const PATIENCE_SECONDS_MIN: f64 = 120.0;
+/// Warming needs no long passes: what counts is that the cost of two of them can be compared.
+const PASS_SECONDS_MAX: f64 = 25.0;
 /// The most rounds of a case that are repeated because the cost was still falling.
 const REPEATED_ROUNDS_MAX: usize = 10;
 
@@ -283,7 +285,8 @@ impl<'a> Measuring<'a> {
     /// Whether the time limit allows these seconds of warming beyond the planned ones. It does not apply to the
     /// README's cases, or to a run with an exact number of rounds.
     fn may_warm_longer(&self, spec: &Spec, seconds: f64) -> bool {
-        spec.headline || self.rounds.is_some() || self.time_left().allows(seconds)
+        let is_exempt = spec.headline || spec.is_in_readme() || self.rounds.is_some();
+        is_exempt || self.time_left().allows(seconds)
     }
 
     fn prepare_all(
@@ -355,7 +358,10 @@ impl<'a> Measuring<'a> {
             ));
             Slot::await_idle(self.conditions)?;
 
-            let sample = case.measure(&self.slots[entrant.slot].context(self.conditions)?)?;
+            let mut context = self.slots[entrant.slot].context(self.conditions)?;
+            context.scale *= (PASS_SECONDS_MAX / spec.seconds).min(1.0);
+
+            let sample = case.measure(&context)?;
             warm_up.record(spec, &sample);
             compiles = is_compiling(&sample);
             warm_up.seconds = began.elapsed().as_secs_f64();

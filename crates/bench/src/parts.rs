@@ -21,7 +21,7 @@ pub(crate) enum Part {
     Fetch,
     /// Restart after kill -9.
     Recovery,
-    /// Transactions, share groups, compaction, Dohle's tools and TLS.
+    /// Transactions, share groups and TLS.
     Features,
     /// Many partitions, connections, groups and members.
     Scale,
@@ -35,8 +35,7 @@ impl Part {
     /// The rows of the part, in the order in which they run.
     pub(crate) fn rows(self) -> &'static [u32] {
         match self {
-            // Row 8 restarts a broker, which is cold afterwards.
-            Self::Cluster => &[38, 39, 40, 41, 42, 43, 44, 8],
+            Self::Cluster => &[38, 45, 39, 40, 41, 44, 8],
             Self::Idle => &[32],
             Self::Clients => &[27, 20],
             Self::Start => &[18, 37],
@@ -44,8 +43,8 @@ impl Part {
             Self::Produce => &[1, 2, 3, 4, 5, 6, 7, 9],
             Self::Fetch => &[10, 11, 12, 13, 14],
             Self::Recovery => &[19],
-            Self::Features => &[21, 31, 26, 22, 23],
-            Self::Scale => &[15, 16, 17, 24, 25],
+            Self::Features => &[21, 31, 23],
+            Self::Scale => &[15, 16, 17, 24],
             Self::Tiered => &[33, 34, 35],
             Self::Mirror => &[36],
         }

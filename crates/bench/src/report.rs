@@ -64,7 +64,10 @@ pub(crate) fn write(options: &ReportOptions) -> Result<()> {
             folder.join(document::DETAILS),
             document::details(&results, &charts),
         ),
-        (folder.with_extension("md"), document::comparison(&results)),
+        (
+            folder.with_extension("md"),
+            document::comparison(&results, &charts),
+        ),
     ];
 
     for (path, text) in files {

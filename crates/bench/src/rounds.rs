@@ -1,6 +1,5 @@
 //! Decides whether a case gets another round.
 
-use crate::headlines::HEADLINES;
 use crate::results::CaseResult;
 use crate::rows::spec::Spec;
 use crate::statistics::ENOUGH_ROUNDS;
@@ -57,6 +56,8 @@ impl TimeLeft {
 pub(crate) fn required(spec: &Spec) -> usize {
     if spec.headline {
         ENOUGH_ROUNDS
+    } else if spec.is_in_readme() {
+        spec.rounds
     } else {
         spec.rounds.saturating_sub(1).max(2)
     }
@@ -76,8 +77,7 @@ pub(crate) fn need(case: &CaseResult, servers: &[&str]) -> Need {
             .any(|figures| figures.is_unstable())
     });
 
-    let is_in_readme = HEADLINES.iter().any(|line| line.case == spec.name);
-    let wanted = if is_unstable && is_in_readme {
+    let wanted = if is_unstable && spec.is_in_readme() {
         HEADLINE_ROUNDS_MAX
     } else {
         spec.rounds
@@ -97,6 +97,7 @@ pub(crate) fn need(case: &CaseResult, servers: &[&str]) -> Need {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::headlines::HEADLINES;
     use crate::results::tests::results;
 
     const BOTH: [&str; 2] = ["dohle", "kafka"];

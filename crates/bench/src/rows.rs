@@ -1,7 +1,6 @@
 //! The rows of the benchmark: what is measured, how, and with which goals.
 
 mod busy_cluster;
-mod compaction;
 mod connections;
 mod consumer_groups;
 pub(crate) mod context;
@@ -25,7 +24,6 @@ pub(crate) mod spec;
 mod test_run;
 mod tiered;
 mod tls;
-mod tools;
 mod transactions;
 pub(crate) mod warming;
 mod workload;
@@ -70,7 +68,6 @@ pub(crate) fn all() -> Vec<Box<dyn Case>> {
     let mut cases: Vec<Box<dyn Case>> = Vec::new();
     cases.extend(produce::cases());
     cases.push(Box::new(replication::Replication));
-    cases.push(Box::new(replication::CatchUp));
     cases.extend(flush::cases());
     cases.extend(latency::cases());
     cases.extend(fetch::cases());
@@ -78,11 +75,10 @@ pub(crate) fn all() -> Vec<Box<dyn Case>> {
     cases.push(Box::new(connections::Connections));
     cases.push(Box::new(groups::Groups));
     cases.push(Box::new(lifecycle::StartStop));
-    cases.extend(recovery::cases());
+    cases.push(Box::new(recovery::Recovery::default()));
 
     cases.extend(real_client::cases());
     cases.extend(transactions::cases());
-    cases.push(Box::new(compaction::Compaction));
     cases.extend(tls::cases());
     cases.push(Box::new(consumer_groups::Rebalance {
         holds_heartbeats: false,
@@ -91,17 +87,14 @@ pub(crate) fn all() -> Vec<Box<dyn Case>> {
     cases.push(Box::new(consumer_groups::Rebalance {
         holds_heartbeats: true,
     }));
-    cases.push(Box::new(consumer_groups::Heartbeats::default()));
-    cases.extend(tools::cases());
     cases.extend(java_client::cases());
     cases.push(Box::new(failover::Failover));
-    cases.extend(share_groups::cases());
+    cases.push(Box::new(share_groups::Queue));
     cases.extend(idle_partitions::cases());
     cases.extend(tiered::cases());
-    cases.extend(mirror::cases());
-    cases.push(Box::new(test_run::TestRun { nodes: 1 }));
+    cases.push(Box::new(mirror::Mirroring::default()));
+    cases.push(Box::new(test_run::TestRun));
 
-    cases.push(Box::new(test_run::TestRun { nodes: 3 }));
     cases.extend(busy_cluster::cases());
     cases.sort_by_key(|case| case.spec().row);
     cases
@@ -117,7 +110,9 @@ mod tests {
     fn every_row_is_measured() {
         let rows: BTreeSet<u32> = all().iter().map(|case| case.spec().row).collect();
         // Rows keep their numbers when others are retired, because pages link to them.
-        assert_eq!(rows, (1..=27).chain(30..=44).collect());
+        let retired = [22, 25, 26, 28, 29, 42, 43];
+        let expected = (1..=45).filter(|row| !retired.contains(row));
+        assert_eq!(rows, expected.collect());
     }
 
     #[test]

@@ -24,8 +24,8 @@ const WARMING_SECONDS: f64 = 18.0;
 const SHORT_WARMING_SECONDS: f64 = 5.0;
 /// The seconds of mixed load for a cluster, whose three JVMs compile on the same cores.
 const CLUSTER_WARMING_SECONDS: f64 = 36.0;
-/// The settings of the cluster without TLS. By default, retention would not be checked within a round of row 43.
-const CLUSTER_SETTINGS: &str = "offsets.topic.replication.factor=3\nlog.retention.check.interval.ms=1000\nlog.initial.task.delay.ms=1000";
+/// The settings of the cluster without TLS.
+const CLUSTER_SETTINGS: &str = "offsets.topic.replication.factor=3";
 /// One port for the server, one for its controller, two for a server started by a case, one for TLS, and those of a
 /// cluster.
 const PORTS_PER_SERVER: u16 = 5 + Cluster::PORTS;

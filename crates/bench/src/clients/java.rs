@@ -15,7 +15,8 @@ use crate::server::kafka::{Kafka, STOCK_JVM};
 
 const RUN_TOOLS: &str = include_str!("../../kafka/RunTools.java");
 const APPLICATIONS: &str = include_str!("../../kafka/Applications.java");
-const TRAFFIC: &str = include_str!("../../kafka/Traffic.java");
+const PRODUCERS: &str = include_str!("../../kafka/Producers.java");
+const CONSUMERS: &str = include_str!("../../kafka/Consumers.java");
 /// The JVM's option that leaves out its second compiler. The second compiler would take a large part of a core from the
 /// brokers for many minutes.
 const FIRST_COMPILER_ONLY: &str = "-XX:TieredStopAtLevel=1";
@@ -84,17 +85,18 @@ impl JavaTools {
             .map(Applications)
     }
 
-    /// Calls `drive` with the JVM for producers and a group, which all calls share.
+    /// Calls `drive` with the two JVMs for producers and a group, which all calls share.
     ///
     /// # Errors
-    /// If the JVM cannot be started, or `drive` fails. The next call then starts a new JVM.
+    /// If a JVM cannot be started, or `drive` fails. The next call then starts new JVMs.
     pub(crate) fn with_traffic<T>(
         &self,
         drive: impl FnOnce(&mut Traffic) -> Result<T>,
     ) -> Result<T> {
-        let start = || {
-            self.start("Traffic.java", TRAFFIC, &[FIRST_COMPILER_ONLY])
-                .map(Traffic::new)
+        let start = || -> Result<Traffic> {
+            let producers = self.start("Producers.java", PRODUCERS, &[FIRST_COMPILER_ONLY])?;
+            let consumers = self.start("Consumers.java", CONSUMERS, &[FIRST_COMPILER_ONLY])?;
+            Ok(Traffic::new(producers, consumers))
         };
         let mut traffic = self.traffic.take().map_or_else(start, Ok)?;
         let outcome = drive(&mut traffic)?;

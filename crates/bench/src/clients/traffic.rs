@@ -1,23 +1,33 @@
-//! A JVM with producers and one consumer group on one topic, which times each record. The words of its commands are
-//! separated by blanks, and the line `done` follows each. It ends if a record is refused.
+//! Producers and one consumer group on one topic, which time each record. Each side has a JVM of its own, so that the
+//! garbage of one does not pause the other. Both read the machine's monotonic clock.
 //!
-//! | Command | Effect |
+//! The words of a command are separated by blanks, and the line `done` follows each. A JVM ends if a record is refused.
+//! The records of one command are a phase, and phases count from 0.
+//!
+//! | Producers | Effect |
 //! | --- | --- |
-//! | `open BOOTSTRAP TOPIC PRODUCERS CONSUMERS HAS_KEYS` | starts the clients, and waits for the group to form |
-//! | `send COUNT PER_SECOND` | sends a phase of records, at full speed if the rate is 0, and awaits acknowledgements |
-//! | `await` | waits until the group has consumed all phases |
+//! | `open BOOTSTRAP TOPIC PRODUCERS HAS_KEYS LINGER_MS` | starts the producers |
+//! | `send COUNT PER_SECOND` | sends records, at full speed if the rate is 0, and awaits their acknowledgements |
+//! | `flood MILLISECONDS` | sends at full speed for this long, keeps no times, and prints the number of records |
+//! | `times PHASE` | prints two lists of nanoseconds: when each record was due, and when it was acknowledged |
+//! | `close` | ends the producers |
+//!
+//! | Consumers | Effect |
+//! | --- | --- |
+//! | `open BOOTSTRAP TOPIC CONSUMERS` | starts the consumers, and waits for the group to form |
+//! | `await PHASE COUNT` | waits until the group has consumed this many records of a phase |
 //! | `pause`, `resume` | stops and continues the consumers, which stay in their group |
-//! | `times PHASE` | prints a line of nanoseconds for each field of [`Times`]; phases count from 0 |
-//! | `close` | ends the clients |
+//! | `times PHASE` | prints a list of nanoseconds: when each record arrived |
+//! | `close` | ends the consumers |
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 
 use super::process::{LIMIT, Process};
 
-/// The clients of a topic. Records have 1 KiB, and producers have `acks=all` and `linger.ms=1`.
+/// The clients of a topic. Records have 1 KiB, and producers have `acks=all`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Participants {
     /// The number of producers, which send in turn.
@@ -26,6 +36,8 @@ pub(crate) struct Participants {
     pub(crate) consumers: usize,
     /// Whether each record has a key of its own, which spreads the records over all partitions.
     pub(crate) has_keys: bool,
+    /// The producers' `linger.ms`.
+    pub(crate) linger_ms: u32,
 }
 
 /// How fast the producers send, all together.
@@ -41,7 +53,7 @@ pub(crate) enum Rate {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Phase(usize);
 
-/// The times of each record of a phase, in the order of sending, since the start of the JVM.
+/// The times of each record of a phase, in the order of sending, on the machine's monotonic clock.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Times {
     /// When the record was due. A producer that is held up sends it later.
@@ -52,24 +64,27 @@ pub(crate) struct Times {
     pub(crate) consumed: Vec<Duration>,
 }
 
-/// The process. Its methods fail if it ends, or does not respond in time.
+/// The two processes. The methods fail if one ends, or does not respond in time.
 #[derive(Debug)]
 pub(crate) struct Traffic {
-    process: Process,
-    phases: usize,
+    producers: Process,
+    consumers: Process,
+    /// The number of records in each phase.
+    phases: Vec<u64>,
     is_warm: bool,
 }
 
 impl Traffic {
-    pub(super) fn new(process: Process) -> Self {
+    pub(super) fn new(producers: Process, consumers: Process) -> Self {
         Self {
-            process,
-            phases: 0,
+            producers,
+            consumers,
+            phases: Vec::new(),
             is_warm: false,
         }
     }
 
-    /// Whether the JVM has served an earlier topic, and so has compiled its code.
+    /// Whether the JVMs have served an earlier topic, and so have compiled their code.
     pub(crate) fn is_warm(&self) -> bool {
         self.is_warm
     }
@@ -85,85 +100,109 @@ impl Traffic {
             producers,
             consumers,
             has_keys,
+            linger_ms,
         } = participants;
-        self.phases = 0;
+        self.phases.clear();
 
-        self.call(&format!(
-            "open {bootstrap} {topic} {producers} {consumers} {has_keys}"
-        ))
+        let open = format!("open {bootstrap} {topic}");
+        call(
+            &mut self.producers,
+            &format!("{open} {producers} {has_keys} {linger_ms}"),
+        )?;
+        call(&mut self.consumers, &format!("{open} {consumers}")).map(drop)
     }
 
     /// Sends records, and waits until all are acknowledged.
     pub(crate) fn send(&mut self, records: u64, rate: Rate) -> Result<Phase> {
-        let per_second = match rate {
-            Rate::PerSecond(per_second) => per_second,
-            Rate::FullSpeed => 0,
+        let (per_second, length) = match rate {
+            Rate::PerSecond(per_second) => (per_second, Duration::from_secs(records / per_second)),
+            Rate::FullSpeed => (0, Duration::ZERO),
         };
-        self.call(&format!("send {records} {per_second}"))?;
-        self.phases += 1;
 
-        Ok(Phase(self.phases - 1))
+        let command = format!("send {records} {per_second}");
+        call_lasting(&mut self.producers, &command, length)?;
+        self.phases.push(records);
+
+        Ok(Phase(self.phases.len() - 1))
+    }
+
+    /// Sends at full speed for `length`, and waits until all records are acknowledged. Returns their number.
+    pub(crate) fn flood(&mut self, length: Duration) -> Result<u64> {
+        let command = format!("flood {}", length.as_millis());
+        let lines = call_lasting(&mut self.producers, &command, length)?;
+        let records = lines
+            .concat()
+            .parse()
+            .context("read the number of records")?;
+        self.phases.push(records);
+
+        Ok(records)
     }
 
     /// Waits until the group has consumed all records.
     pub(crate) fn await_consumers(&mut self) -> Result<()> {
-        self.call("await")
+        for (phase, records) in self.phases.iter().enumerate() {
+            call(&mut self.consumers, &format!("await {phase} {records}"))?;
+        }
+
+        Ok(())
     }
 
     /// Stops the consumers after their current poll.
     pub(crate) fn pause_consumers(&mut self) -> Result<()> {
-        self.call("pause")
+        call(&mut self.consumers, "pause").map(drop)
     }
 
     /// Lets the consumers continue.
     pub(crate) fn resume_consumers(&mut self) -> Result<()> {
-        self.call("resume")
+        call(&mut self.consumers, "resume").map(drop)
     }
 
     /// Returns the times of a phase. Call [`Self::await_consumers`] first.
     pub(crate) fn times(&mut self, Phase(phase): Phase) -> Result<Times> {
-        self.process.write_line(&format!("times {phase}"))?;
+        let command = format!("times {phase}");
+        let mut lines = call(&mut self.producers, &command)?;
+        lines.extend(call(&mut self.consumers, &command)?);
 
-        let mut line = || -> Result<Vec<Duration>> {
-            let line = self.process.read_line(Instant::now() + LIMIT)?;
-            line.split(' ')
-                .map(|word| {
-                    word.parse()
-                        .map(Duration::from_nanos)
-                        .context("read a time")
-                })
-                .collect()
+        let list = |index: usize| -> Result<Vec<Duration>> {
+            let line = lines.get(index).context("a list of times is missing")?;
+            let nanoseconds: Vec<u64> = serde_json::from_str(line).context("read the times")?;
+            Ok(nanoseconds.into_iter().map(Duration::from_nanos).collect())
         };
 
-        let times = Times {
-            planned: line()?,
-            acknowledged: line()?,
-            consumed: line()?,
-        };
-        self.await_done("times").map(|()| times)
+        Ok(Times {
+            planned: list(0)?,
+            acknowledged: list(1)?,
+            consumed: list(2)?,
+        })
     }
 
     /// Ends the clients.
     pub(crate) fn close(&mut self) -> Result<()> {
         self.is_warm = true;
-        self.call("close")
+        call(&mut self.producers, "close")?;
+        call(&mut self.consumers, "close").map(drop)
     }
+}
 
-    fn call(&mut self, command: &str) -> Result<()> {
-        self.process.write_line(command)?;
-        self.await_done(command)
-    }
+fn call(process: &mut Process, command: &str) -> Result<Vec<String>> {
+    call_lasting(process, command, Duration::ZERO)
+}
 
-    fn await_done(&mut self, command: &str) -> Result<()> {
-        let line = self
-            .process
-            .read_line(Instant::now() + LIMIT)
+/// Runs a command that is meant to take `length`, and returns its output.
+fn call_lasting(process: &mut Process, command: &str, length: Duration) -> Result<Vec<String>> {
+    process.write_line(command)?;
+
+    let deadline = Instant::now() + length + LIMIT;
+    let mut lines = Vec::new();
+    loop {
+        let line = process
+            .read_line(deadline)
             .with_context(|| format!("wait for {command:?}"))?;
-        ensure!(
-            line == "done",
-            "expected the end of {command:?}, but read {line:?}"
-        );
+        if line == "done" {
+            return Ok(lines);
+        }
 
-        Ok(())
+        lines.push(line);
     }
 }

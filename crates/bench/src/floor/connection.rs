@@ -14,7 +14,6 @@ use rustix::fs::sendfile;
 use rustix::net::{SendFlags, send};
 
 use super::fetch::{self, FetchRequest};
-use super::heartbeat;
 use super::partition::Slice;
 use super::produce::{self, Placed};
 use super::topics::{Topic, Topics};
@@ -171,10 +170,6 @@ impl Connection {
             let partition = topic.get(request.partition).context("no such partition")?;
             let slice = partition.read(request.offset, request.max_bytes, request.wait);
             self.send_slice(&request, slice, &topic, correlation_id)?;
-        } else if key == ApiKey::ConsumerGroupHeartbeat.code() {
-            cursor.short_string()?;
-            cursor.tagged_fields()?;
-            heartbeat::respond(&mut self.out, correlation_id, &mut cursor)?;
         } else {
             let answer = self.topics.answer(frame)?;
             self.topic = None;

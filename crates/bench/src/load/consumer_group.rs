@@ -167,18 +167,6 @@ impl ConsumerGroup {
         self.schedule_within(INTERVAL);
     }
 
-    /// Lets each member send a heartbeat at once, so that its session outlasts a pause.
-    ///
-    /// # Errors
-    /// As for [`Self::join`].
-    pub(crate) fn renew_sessions(&mut self) -> Result<()> {
-        self.await_responses()?;
-        let began = Instant::now();
-        self.schedule_within(Duration::ZERO);
-        let is_renewed = |member: &Member| member.in_flight == 0 && member.sent_at >= began;
-        self.run_until("renewed", |group| group.members.iter().all(is_renewed))
-    }
-
     /// Drops the heartbeats that are due, and waits for those in flight.
     fn await_responses(&mut self) -> Result<()> {
         self.due.clear();

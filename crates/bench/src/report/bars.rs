@@ -4,8 +4,10 @@ use super::figures::ratio;
 use super::svg::{Anchor, LogScale, Svg};
 use crate::verdict::Finding;
 
-const WIDTH: f64 = 1000.0;
-const LABELS: f64 = 500.0;
+const BARS: f64 = 420.0;
+/// More than the average width of a character in a label.
+const CHARACTER: f64 = 6.5;
+const MARGIN: f64 = 24.0;
 const FIGURES: f64 = 80.0;
 const TOP: f64 = 60.0;
 const STEP: f64 = 24.0;
@@ -25,8 +27,11 @@ pub(super) struct Bar {
 
 /// Draws the bars on a logarithmic scale.
 pub(super) fn bars(title: &str, bars: &[Bar]) -> String {
+    let longest = bars.iter().map(|bar| bar.label.len()).max().unwrap_or(0);
+    let labels = MARGIN + CHARACTER * longest as f64;
+    let width = labels + BARS + FIGURES;
     let height = TOP + STEP * bars.len() as f64 + BOTTOM;
-    let mut svg = Svg::new(WIDTH, height, title);
+    let mut svg = Svg::new(width, height, title);
     let stable = || {
         bars.iter()
             .map(|bar| bar.ratio)
@@ -36,7 +41,7 @@ pub(super) fn bars(title: &str, bars: &[Bar]) -> String {
     let low = all().fold(1.0_f64, f64::min).max(0.001) * 0.9;
 
     let high = all().fold(1.0_f64, f64::max) * 1.1;
-    let scale = LogScale::new(low, high, LABELS, WIDTH - FIGURES);
+    let scale = LogScale::new(low, high, labels, width - FIGURES);
     let end = height - BOTTOM;
     for tick in scale.ticks() {
         let x = scale.place(tick);
@@ -47,7 +52,7 @@ pub(super) fn bars(title: &str, bars: &[Bar]) -> String {
     let one = scale.place(1.0);
     for (index, bar) in bars.iter().enumerate() {
         let y = TOP + STEP * index as f64;
-        svg.text((LABELS - 8.0, y + 13.0), Anchor::End, &bar.label);
+        svg.text((labels - 8.0, y + 13.0), Anchor::End, &bar.label);
 
         if let Some(value) = bar.ratio.claim() {
             let x = scale.place(value);
@@ -61,7 +66,7 @@ pub(super) fn bars(title: &str, bars: &[Bar]) -> String {
         }
 
         svg.text(
-            (WIDTH - 12.0, y + 13.0),
+            (width - 12.0, y + 13.0),
             Anchor::End,
             &ratio(Some(bar.ratio)),
         );

@@ -4,12 +4,16 @@ use std::collections::BTreeMap;
 
 use super::bars::{Bar, bars};
 use super::lines::{Line, Ticks, lines};
+use super::summary::{MeasuredLine, compared_headlines};
 use crate::latencies::CurvePoint;
 use crate::results::{CaseResult, Results};
 use crate::rows::spec::Metric;
 use crate::server::Role;
 use crate::statistics::Summary;
 use crate::verdict::{Finding, Judged};
+
+/// The file of the chart that the first page shows.
+pub(super) const HEADLINE: &str = "headline.svg";
 
 /// The file name and title of a chart.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,7 +47,7 @@ impl Chart {
 
 /// Creates the charts for all available measurements.
 pub(super) fn charts(results: &Results) -> Vec<Chart> {
-    let mut charts = Vec::new();
+    let mut charts = Vec::from_iter(headline(results));
     for server in results
         .servers
         .iter()
@@ -85,6 +89,24 @@ pub(super) fn charts(results: &Results) -> Vec<Chart> {
 
     charts.extend(results.cases.iter().flat_map(|case| curves(results, case)));
     charts
+}
+
+/// Draws the lines of the README whose ratios are stable.
+fn headline(results: &Results) -> Option<Chart> {
+    let bar = |measured: MeasuredLine<'_>| {
+        let line = measured.line;
+        Some(Bar {
+            label: format!("{}: {}", line.load.replace('`', ""), line.label),
+            ratio: measured.times.filter(|times| times.claim().is_some())?,
+        })
+    };
+
+    let found = Vec::from_iter(compared_headlines(results).into_iter().filter_map(bar));
+    let title = format!(
+        "How many times better Dohle is than {}",
+        results.kafka_release()
+    );
+    (!found.is_empty()).then(|| Chart::new(HEADLINE.to_owned(), &title, bars(&title, &found)))
 }
 
 /// Creates a bar for the main metric of each case.

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use super::charts::Named;
+use super::charts::{HEADLINE, Named};
 use super::{figures, shortfalls, summary};
 use crate::machine::facts::Facts;
 use crate::parts::Part;
@@ -21,9 +21,14 @@ pub(super) const FOLDER: &str = "benchmarks";
 pub(super) const DETAILS: &str = "results.md";
 
 /// Generates the first page.
-pub(super) fn comparison(results: &Results) -> String {
+pub(super) fn comparison(results: &Results, charts: &[Named]) -> String {
+    let headline = charts.iter().find(|chart| chart.file == HEADLINE);
+    let picture = headline.map_or_else(String::new, |chart| {
+        format!("![{}]({FOLDER}/{HEADLINE})\n\n", chart.title)
+    });
+
     format!(
-        "# Benchmarks\n\n{GENERATED}\n\n## How does it compare?\n\n{}{}",
+        "# Benchmarks\n\n{GENERATED}\n\n## How does it compare?\n\n{picture}{}{}",
         summary::page(results),
         overview(results)
     )
@@ -300,7 +305,7 @@ mod tests {
         let results = results(&[(1.0, 1.1, 9.0)]);
         let page = details(&results, &charts);
         assert!(page.contains("No other broker is ahead") && page.contains("![t](vs-kafka.svg)"));
-        assert!(comparison(&results).contains("In 0 of the 1 cases, [Kafka is ahead]"));
+        assert!(comparison(&results, &[]).contains("In 0 of the 1 cases, [Kafka is ahead]"));
     }
 
     #[test]
@@ -360,9 +365,9 @@ mod tests {
         let unstable = results(&[(1.0, 10.0, 1.0), (1.0, 20.0, 1.0)]);
         let page = details(&unstable, &[]);
         assert!(page.contains("kafka is ahead in CPU (unstable)."), "{page}");
-        assert!(comparison(&unstable).contains("only with figures that are unstable"));
+        assert!(comparison(&unstable, &[]).contains("only with figures that are unstable"));
         assert!(
-            comparison(&results(&[(1.0, 10.0, 1.0); 2]))
+            comparison(&results(&[(1.0, 10.0, 1.0); 2]), &[])
                 .contains("in 1 of them with stable figures")
         );
     }
@@ -370,8 +375,8 @@ mod tests {
     #[test]
     fn incomplete_runs_are_marked() {
         let mut results = results(&[(1.0, 1.1, 9.0)]);
-        assert!(!comparison(&results).contains("not a full run"));
+        assert!(!comparison(&results, &[]).contains("not a full run"));
         results.scale = 0.1;
-        assert!(comparison(&results).contains("not a full run"));
+        assert!(comparison(&results, &[]).contains("not a full run"));
     }
 }

@@ -6,6 +6,8 @@ use crate::verdict::{Finding, Verdict};
 
 /// Brokers are on a par if they differ by less than this factor. At a fixed rate, they differ only by chance.
 const PAR: f64 = 1.02;
+const NOT_COMPARED: &str = "not compared";
+const NO_CLAIM: &str = "unstable: no claim";
 
 /// Formats a number with three significant digits, or more if it has no decimal places.
 pub(super) fn number(value: f64) -> String {
@@ -93,8 +95,8 @@ pub(super) fn is_behind(times_better: Finding) -> bool {
 /// Puts Dohle's improvement over another broker into words.
 pub(super) fn comparison(times_better: Option<Finding>) -> String {
     match times_better {
-        None => "not compared".to_owned(),
-        Some(finding) if finding.is_saturated => "not compared".to_owned(),
+        None => NOT_COMPARED.to_owned(),
+        Some(finding) if finding.is_saturated => NOT_COMPARED.to_owned(),
         Some(finding) if !finding.is_stable => smallest_ratio(finding),
         Some(finding) if is_behind(finding) => {
             format!("{}x worse", round_number(1.0 / finding.value))
@@ -102,6 +104,11 @@ pub(super) fn comparison(times_better: Option<Finding>) -> String {
         Some(finding) if finding.value > PAR => format!("{}x better", round_number(finding.value)),
         Some(_) => "on a par".to_owned(),
     }
+}
+
+/// Whether [`comparison`] says how the two servers compare.
+pub(super) fn is_compared(times_better: Option<Finding>) -> bool {
+    ![NOT_COMPARED, NO_CLAIM].contains(&&*comparison(times_better))
 }
 
 /// Puts an unstable improvement into words: the ratio of the closest ends of the two ranges, unless they overlap.
@@ -129,7 +136,7 @@ fn smallest_ratio(
     if has_bounds && times > PAR {
         format!("at least {times:.decimals$}x {word}")
     } else {
-        "unstable: no claim".to_owned()
+        NO_CLAIM.to_owned()
     }
 }
 

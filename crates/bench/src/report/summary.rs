@@ -5,21 +5,21 @@ use std::fmt::Write as _;
 use anyhow::{Context, Result};
 
 use super::figures::{self, round_number};
-use crate::headlines::{FURTHER_LINES, HEADLINES, Headline};
+use crate::headlines::{HEADLINES, Headline, all_lines};
 use crate::results::{CaseResult, Results};
 use crate::rows::spec::Metric;
 use crate::server::Role;
 use crate::statistics::Summary;
-use crate::verdict::Judged;
+use crate::verdict::{Finding, Judged};
 
 const BEGIN: &str = "<!-- benchmark: begin -->";
 const END: &str = "<!-- benchmark: end -->";
 const LOADS: &str = "\
-    Clusters have three nodes, three replicas and `acks=all`. The busy one has Java clients and records of 1 KiB.\n\
-    CPU and memory are those of all nodes. Kafka has its default heap and session timeout.";
+    Clusters have three nodes, three replicas and `acks=all`. A busy one gets records of 1 KiB from Java clients, in rounds of a minute.\n\
+    CPU and memory are those of all nodes, and Kafka has its default heap and session timeout. A range shows rounds that differ.";
 const DETAILS: &str = "\
-    - The load of 10,000 records/s has one Java producer without keys, 16 partitions and one group.\n  \
-    Full speed with keys has four producers and 100 partitions.\n\
+    - The loads of 10,000 and 20,000 records/s have one producer without keys, 16 partitions and one group. Full speed with keys has\n  \
+    four producers and 100 partitions, as have the loads of 500 records/s, whose rounds last 20 s. Elsewhere, `linger.ms` is 1.\n\
     - Latency runs from the planned time of sending to the consumer. Brokers do not wait for the disk unless a line says so.\n\
     - The mostly idle cluster has TLS, and gets 20 records a second. It shows what partitions cost.\n\
     - The killed leader is not the controller, and Kafka's pause is its default `broker.session.timeout.ms`.\n\
@@ -27,12 +27,43 @@ const DETAILS: &str = "\
     - A figure is the median of its rounds. If they spread by more than a fifth, it is a range: their quartiles, or all of fewer than five rounds.\n  \
     With five rounds or more, \"at least\" compares the closest ends of the two spreads. A single round may lie outside them.\n";
 
+/// A line that was measured.
+pub(super) struct MeasuredLine<'a> {
+    pub(super) line: Headline,
+    /// How many times better Dohle is than Kafka.
+    pub(super) times: Option<Finding>,
+    case: &'a CaseResult,
+    metric: &'a Metric,
+}
+
+/// Those of `lines` that the results have. The page with all figures names missing cases.
+fn measured_lines<'a>(results: &'a Results, lines: &[Headline]) -> Vec<MeasuredLine<'a>> {
+    let measured = |line: &Headline| {
+        let case = results.case(line.case)?;
+        let metric = case.spec.metric(line.metric)?;
+
+        Some(MeasuredLine {
+            line: *line,
+            times: Judged::new(results, case).times_kafka(metric),
+            case,
+            metric,
+        })
+    };
+
+    lines.iter().filter_map(measured).collect()
+}
+
+/// The lines that the README shows: those that have a ratio to Kafka, whoever wins.
+pub(super) fn compared_headlines(results: &Results) -> Vec<MeasuredLine<'_>> {
+    let mut lines = measured_lines(results, &HEADLINES);
+    lines.retain(|line| figures::is_compared(line.times));
+    lines
+}
+
 /// The table of the first page, with further lines and with details.
 pub(super) fn page(results: &Results) -> String {
-    format!(
-        "{}\n{DETAILS}",
-        table(results, &[&HEADLINES[..], &FURTHER_LINES].concat())
-    )
+    let lines = measured_lines(results, &all_lines());
+    format!("{}\n{DETAILS}", table(results, &lines))
 }
 
 /// Replaces what stands between the markers of a README.
@@ -49,75 +80,59 @@ pub(super) fn into_readme(readme: &str, results: &Results) -> Result<String> {
 
     Ok(format!(
         "{before}{BEGIN}\n\n{}\n{END}{after}",
-        table(results, &HEADLINES)
+        table(results, &compared_headlines(results))
     ))
 }
 
-/// The lines that were measured, and what a reader needs to judge them. The page with all figures names missing cases.
-fn table(results: &Results, lines: &[Headline]) -> String {
+/// The lines, and what a reader needs to judge them.
+fn table(results: &Results, lines: &[MeasuredLine<'_>]) -> String {
     let mut text = format!(
-        "| | Dohle | {} | Dohle is | Setup |\n| --- | --: | --: | --: | :-: |\n",
+        "| | Dohle | {} | Dohle is |\n| --- | --: | --: | --: |\n",
         results.kafka_release()
     );
-    let mut setups = Vec::new();
-    let mut has_saturated = false;
-    let mut has_cold = false;
-    for line in lines {
-        let Some(case) = results.case(line.case) else {
-            continue;
-        };
-        let Some(metric) = case.spec.metric(line.metric) else {
-            continue;
-        };
 
-        let setup = results.setup(case);
-        let index = setups
-            .iter()
-            .position(|other| *other == setup)
-            .unwrap_or_else(|| {
-                setups.push(setup);
-                setups.len() - 1
-            });
-
+    let mut previous_case = "";
+    for MeasuredLine {
+        line,
+        times,
+        case,
+        metric,
+    } in lines
+    {
         let cell = |role| {
+            let server = results.server(role);
             figure(
-                results
-                    .server(role)
-                    .and_then(|server| case.figures(metric, server)),
+                server.and_then(|server| case.figures(metric, server)),
                 metric,
             )
         };
 
-        let times = Judged::new(results, case).times_kafka(metric);
-        has_saturated |= times.is_some_and(|times| times.is_saturated);
-        has_cold |= !is_warm(case);
-
-        // A label in lower case continues the line above it.
-        let indent = if line.label.starts_with(char::is_lowercase) {
-            "&emsp;"
+        let title = if line.case == previous_case {
+            format!("&emsp;{}", line.label)
         } else {
-            ""
+            format!("{}: {}", line.load, line.label)
         };
+        previous_case = line.case;
 
         let ours = cell(Role::Ours);
         let kafka = cell(Role::Kafka);
         let mark = if is_warm(case) { "" } else { " †" };
-        let label = line.label;
-        let comparison = figures::comparison(times);
-        let setup = index + 1;
-        let _ = writeln!(
-            text,
-            "| {indent}{label} | {ours} | {kafka}{mark} | {comparison} | {setup} |"
-        );
+        let comparison = figures::comparison(*times);
+        let _ = writeln!(text, "| {title} | {ours} | {kafka}{mark} | {comparison} |");
     }
 
-    let _ = writeln!(text, "\n{LOADS}");
+    text + &notes(results, lines)
+}
 
-    if has_saturated {
+fn notes(results: &Results, lines: &[MeasuredLine<'_>]) -> String {
+    let mut text = format!("\n{LOADS}\n{}\n", setups(results, lines));
+
+    let is_saturated = |line: &MeasuredLine<'_>| line.times.is_some_and(|times| times.is_saturated);
+    if lines.iter().any(is_saturated) {
         text += "Where either broker saturates the machine, latencies are not compared, and the machine caps its CPU.\n";
     }
 
-    if has_cold {
+    if lines.iter().any(|line| !is_warm(line.case)) {
         text += "† Kafka's cost was not yet steady.\n";
     }
 
@@ -125,13 +140,28 @@ fn table(results: &Results, lines: &[Headline]) -> String {
         text += "**This was not a full run, so its figures mean little.**\n";
     }
 
-    text += "All brokers and clients share one machine:\n\n";
+    text
+}
 
-    for (number, setup) in (1..).zip(setups) {
-        let _ = writeln!(text, "{number}. {setup}.");
+/// Names the machine and the build of the first line, and then each load that had another one.
+fn setups(results: &Results, lines: &[MeasuredLine<'_>]) -> String {
+    let Some(first) = lines.first() else {
+        return "No line was measured.".to_owned();
+    };
+
+    let usual = results.setup(first.case);
+    let mut sentences = vec![format!(
+        "All brokers and clients share one machine: {usual}."
+    )];
+    for line in lines {
+        let setup = results.setup(line.case);
+        if setup != usual {
+            sentences.push(format!("\"{}\" was measured on {setup}.", line.line.load));
+        }
     }
 
-    text
+    sentences.dedup();
+    sentences.join(" ")
 }
 
 /// The median with its unit, or the spread if the figure is unstable.
@@ -269,11 +299,27 @@ mod tests {
 
         let text = page(&all);
         for expected in [
-            "p99 | 3.0 ms | 9.0 ms | 3.0x better | 1 |",
-            "node | 3.0 ms | 9.0 ms | 3.0x better | 2 |",
-            "1. Intel Xeon, 4 cores, the binary of `make run`.\n2. AMD EPYC, 2 cores, the binary of the packages",
+            "share one machine: Intel Xeon, 4 cores, the binary of `make run`.",
+            "\"A single node\" was measured on AMD EPYC, 2 cores, the binary of the packages.",
         ] {
             assert!(text.contains(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn readme_shows_wins_and_losses_and_no_line_without_a_ratio() {
+        for (ours, is_shown) in [
+            ([3.0; 5], true),
+            ([18.0; 5], true),
+            ([1.0, 2.0, 3.0, 4.0, 5.0], true),
+            ([1.0, 2.0, 3.0, 10.0, 11.0], false),
+        ] {
+            let readme = into_readme(&format!("{BEGIN}{END}"), &start(ours)).unwrap();
+            assert_eq!(
+                readme.contains("A single node: start"),
+                is_shown,
+                "{readme}"
+            );
         }
     }
 

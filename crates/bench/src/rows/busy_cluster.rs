@@ -1,8 +1,7 @@
-//! Rows 38 to 44: loads after the OpenMessaging benchmark. Java producers write to a topic with three replicas on three
+//! Rows 38 to 45: loads after the OpenMessaging benchmark. Java producers write to a topic with three replicas on three
 //! nodes, and one group consumes it. Each round has a new topic and new clients.
 
 mod backlog;
-mod retention;
 mod steady;
 
 use std::time::{Duration, Instant};
@@ -15,7 +14,7 @@ use super::metrics::{COMPILER, CPU_CORES, MACHINE_IDLE, cpu_cores, lower, machin
 use super::spec::{LONG_ROUNDS, Metric, Sample, Spec};
 use super::workload::UNTIL_DELETION;
 use crate::clients::Client;
-use crate::clients::traffic::{Participants, Phase, Rate, Traffic};
+use crate::clients::traffic::{Participants, Rate, Traffic};
 use crate::interrupt::pause;
 use crate::latencies::Latencies;
 use crate::machine::idle::Ticks;
@@ -25,6 +24,8 @@ use crate::server::cluster::Cluster;
 const P99_SAMPLES_MIN: u64 = 10_000;
 /// About what a record takes on the three nodes together.
 const STORED_BYTES: u64 = 3 * 1100;
+/// More would not help, because a machine that needs priming takes unused pages back within half a minute.
+const PRIMED_BYTES_MAX: u64 = 1_000_000_000;
 /// The rate of the records that precede a load at full speed.
 const LEAD_IN_PER_SECOND: u64 = 10_000;
 /// Records are sent for this long before the measurement, while clients connect and followers begin to fetch.
@@ -35,7 +36,6 @@ const COLD_LEAD_IN_SECONDS: u64 = 8;
 /// The cases.
 pub(super) fn cases() -> Vec<Box<dyn Case>> {
     let mut cases = steady::cases();
-    cases.push(Box::new(retention::Retention));
     cases.push(Box::new(backlog::Backlog));
     cases
 }
@@ -50,26 +50,28 @@ struct Load {
 
 impl Load {
     /// One producer without keys and one consumer, on 16 partitions.
-    const fn unkeyed(rate: Rate) -> Self {
+    const fn unkeyed(rate: Rate, linger_ms: u32) -> Self {
         Self {
             partitions: 16,
             participants: Participants {
                 producers: 1,
                 consumers: 1,
                 has_keys: false,
+                linger_ms,
             },
             rate,
         }
     }
 
-    /// Producers with keys, and four consumers. Few records share a batch.
-    const fn keyed(partitions: usize, producers: usize, rate: Rate) -> Self {
+    /// Four producers with keys and four consumers, on 100 partitions. Few records share a batch.
+    const fn keyed(rate: Rate) -> Self {
         Self {
-            partitions,
+            partitions: 100,
             participants: Participants {
-                producers,
+                producers: 4,
                 consumers: 4,
                 has_keys: true,
+                linger_ms: 1,
             },
             rate,
         }
@@ -81,6 +83,7 @@ impl Load {
             producers,
             consumers,
             has_keys,
+            linger_ms,
         } = self.participants;
         let keys = if has_keys {
             "with keys"
@@ -93,8 +96,8 @@ impl Load {
             Rate::FullSpeed => "full speed".to_owned(),
         };
         let about = format!(
-            "three nodes, {} partitions with 3 replicas: {producers} Java producer(s) {keys} at {rate}, and a group of \
-             {consumers}; {more}",
+            "three nodes, {} partitions with 3 replicas: {producers} Java producer(s) {keys} and linger.ms={linger_ms} at \
+             {rate}, and a group of {consumers}; {more}",
             self.partitions
         );
 
@@ -118,12 +121,12 @@ impl Load {
         }
     }
 
-    /// Creates a topic and its clients, calls `measure` with them, and removes both. It will send `records` in all.
+    /// Creates a topic and its clients, calls `measure` with them, and removes both. It will send about `records`.
     fn run(
         &self,
         context: &Context<'_>,
         records: u64,
-        measure: impl FnOnce(&mut Traffic, &str) -> Result<Sample>,
+        measure: impl FnOnce(&mut Traffic) -> Result<Sample>,
     ) -> Result<Sample> {
         let cluster = context.cluster()?;
         let topic = format!("busy-{}", context.round);
@@ -147,42 +150,43 @@ impl Load {
                     COLD_LEAD_IN_SECONDS
                 };
 
-            context.prime_for((lead_in + records) * STORED_BYTES)?;
+            let stored_bytes = (lead_in + records) * STORED_BYTES;
+            context.prime_for(stored_bytes.min(PRIMED_BYTES_MAX))?;
             traffic.send(lead_in, Rate::PerSecond(per_second))?;
             traffic.await_consumers()?;
 
-            let sample = measure(traffic, &topic)?;
+            let sample = measure(traffic)?;
             traffic.close().map(|()| sample)
         })?;
 
         context.running.admin()?.delete_topic(&topic)?;
         pause(UNTIL_DELETION).map(|()| sample)
     }
+}
 
-    /// Sends records at the rate of the load, and waits until the group has consumed all records.
-    fn send(
-        &self,
-        context: &Context<'_>,
-        traffic: &mut Traffic,
-        records: u64,
-    ) -> Result<(Phase, Costs)> {
-        let cluster = context.cluster()?;
-        let compiler = cluster.compiler_cpu()?;
-        let cpu = context.cpu_of_all()?;
-        let ticks = Ticks::now()?;
-        let began = Instant::now();
-        let phase = traffic.send(records, self.rate)?;
-        traffic.await_consumers()?;
+/// Calls `send`, and waits until the group has consumed all records.
+fn with_costs<T>(
+    context: &Context<'_>,
+    traffic: &mut Traffic,
+    send: impl FnOnce(&mut Traffic) -> Result<T>,
+) -> Result<(T, Costs)> {
+    let cluster = context.cluster()?;
+    let compiler = cluster.compiler_cpu()?;
+    let cpu = context.cpu_of_all()?;
+    let ticks = Ticks::now()?;
+    let began = Instant::now();
 
-        let costs = Costs {
-            elapsed: began.elapsed(),
-            idle_share: Ticks::now()?.idle_share_since(ticks),
-            cpu: context.cpu_of_all()?.saturating_sub(cpu),
-            compiler_cpu: cluster.compiler_cpu()?.saturating_sub(compiler),
-        };
+    let sent = send(traffic)?;
+    traffic.await_consumers()?;
 
-        Ok((phase, costs))
-    }
+    let costs = Costs {
+        elapsed: began.elapsed(),
+        idle_share: Ticks::now()?.idle_share_since(ticks),
+        cpu: context.cpu_of_all()?.saturating_sub(cpu),
+        compiler_cpu: cluster.compiler_cpu()?.saturating_sub(compiler),
+    };
+
+    Ok((sent, costs))
 }
 
 /// What a phase has cost.
@@ -210,19 +214,14 @@ impl Costs {
 }
 
 /// The metrics of [`latency_sample`]. `what` ends their labels.
-fn latency_metrics(prefix: &str, what: &str) -> [Metric; 3] {
-    [("p50", "median"), ("p99", "p99"), ("max", "longest time")].map(|(name, label)| {
-        lower(
-            format!("{prefix}{name}_ms"),
-            format!("{label} {what}"),
-            "ms",
-        )
-    })
+fn latency_metrics(what: &str) -> [Metric; 3] {
+    [("p50", "median"), ("p99", "p99"), ("max", "longest time")]
+        .map(|(name, label)| lower(format!("{name}_ms"), format!("{label} {what}"), "ms"))
 }
 
 /// The latencies from the planned times of the records until `ends`, so that a stall counts for every record that it
 /// holds up. There is no p99 of too few records.
-fn latency_sample(prefix: &str, planned: &[Duration], ends: &[Duration]) -> Sample {
+fn latency_sample(planned: &[Duration], ends: &[Duration]) -> Sample {
     let mut latencies = Latencies::default();
     planned
         .iter()
@@ -233,10 +232,7 @@ fn latency_sample(prefix: &str, planned: &[Duration], ends: &[Duration]) -> Samp
     [("p50", 50.0), ("max", 100.0)].into_iter().chain(p99).fold(
         Sample::default(),
         |sample, (name, percentile)| {
-            sample.with(
-                &format!("{prefix}{name}_ms"),
-                latencies.micros_at(percentile) / 1e3,
-            )
+            sample.with(&format!("{name}_ms"), latencies.micros_at(percentile) / 1e3)
         },
     )
 }
@@ -250,7 +246,7 @@ mod tests {
         let planned: Vec<Duration> = (0..records).map(Duration::from_millis).collect();
         let end =
             |planned: &Duration| (*planned + Duration::from_millis(2)).max(Duration::from_secs(1));
-        latency_sample("", &planned, &Vec::from_iter(planned.iter().map(end)))
+        latency_sample(&planned, &Vec::from_iter(planned.iter().map(end)))
     }
 
     #[test]

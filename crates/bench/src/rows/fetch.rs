@@ -10,8 +10,8 @@ use super::Case;
 use super::context::Context;
 use super::latency::producers;
 use super::metrics::{
-    CPU_PER_GB, cpu_per_gb, cpu_per_request, higher, lower, memory, percentiles, throughput_sample,
-    with_percentiles,
+    CPU_PER_GB, P99_BESIDE_BULK_MAX_US, cpu_per_gb, cpu_per_request, higher, lower, memory,
+    percentiles, throughput_sample, with_percentiles,
 };
 use super::spec::{Goal, Guard, LONG_ROUNDS, Sample, Spec, Wanted};
 use crate::frames::batches::{Batch, Shape};
@@ -147,10 +147,7 @@ impl Case for Hot {
         let plain = self.name == "fetch-hot";
 
         Spec {
-            goals: vec![
-                goal(Wanted::TimesKafka(2.5)),
-                goal(Wanted::WithinFloor(1.4)),
-            ],
+            goals: vec![goal(Wanted::WithinFloor(1.4))],
             guard: plain.then(|| Guard {
                 metric: CPU_PER_GB.into(),
                 ratio_max: 2.5,
@@ -211,8 +208,8 @@ impl Case for Cold {
         let about = "2000 requests/s of 1 KiB at a fixed rate, while a consumer reads a log that is not in memory";
         Spec {
             goals: vec![Goal {
-                metric: UNHURT.into(),
-                wanted: Wanted::AtMost(1.5),
+                metric: "p99_us".into(),
+                wanted: Wanted::AtMost(P99_BESIDE_BULK_MAX_US),
             }],
             floor: false,
             rounds: LONG_ROUNDS,

@@ -91,6 +91,10 @@ pub(super) fn memory() -> Metric {
     lower("resident_mb", "resident memory", "MB")
 }
 
+/// The goal for the p99 of a producer beside uploads or cold reads, in microseconds. On two cores, it mostly waits for
+/// one of them, so a ratio to the quiet p99 would only measure the machine.
+pub(super) const P99_BESIDE_BULK_MAX_US: f64 = 5000.0;
+
 /// Adds the percentiles of `latencies` to a sample.
 pub(super) fn with_percentiles(sample: Sample, latencies: &Latencies) -> Sample {
     sample

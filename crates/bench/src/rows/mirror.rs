@@ -6,7 +6,6 @@ use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use dohle_protocol::compression::Compression;
 
 use self::clusters::{Clusters, Copier, ROUND_TRIP_MS};
 use super::Case;
@@ -35,92 +34,61 @@ const MAKER_CPU: &str = "mirror_maker_cpu_s_per_gb";
 const MAKER_LAG: &str = "mirror_maker_lag_ms";
 const MAKER_RATE: &str = "mirror_maker_mb_per_s";
 
-/// The cases. Large records without compression suit MirrorMaker best, because it handles each record.
-pub(super) fn cases() -> Vec<Box<dyn Case>> {
-    let case = |name, codec, shape, records_per_second| -> Box<dyn Case> {
-        Box::new(Mirroring {
-            name,
-            codec,
-            shape,
-            records_per_second,
-            clusters: RefCell::default(),
-        })
-    };
+/// Large records without compression suit MirrorMaker best, because it handles each record.
+const SHAPE: Shape = Shape::plain(16, 1000);
+const RECORDS_PER_SECOND: u32 = 25_000;
 
-    let small = Shape {
-        records: 500,
-        value_bytes: 100,
-        compression: Compression::Lz4,
-    };
-
-    vec![
-        case("mirror", "none", Shape::plain(16, 1000), 25_000),
-        case("mirror-lz4", "lz4", small, 100_000),
-    ]
-}
-
-struct Mirroring {
-    name: &'static str,
-    /// MirrorMaker's `compression.type`.
-    codec: &'static str,
-    shape: Shape,
-    records_per_second: u32,
+/// The case.
+#[derive(Default)]
+pub(super) struct Mirroring {
     /// The two clusters. They last for all rounds, so that MirrorMaker stays warm.
     clusters: RefCell<Option<Clusters>>,
 }
 
 impl Case for Mirroring {
     fn spec(&self) -> Spec {
-        let mut about = format!(
-            "one partition is copied over a round trip of {ROUND_TRIP_MS} ms; CPU includes the destination, at {} \
-             records of {} bytes a second with the codec {}",
-            self.records_per_second, self.shape.value_bytes, self.codec
+        let about = format!(
+            "one partition is copied over a round trip of {ROUND_TRIP_MS} ms; CPU includes the destination, at \
+             {RECORDS_PER_SECOND} records of {} bytes a second without compression; the lag is that of a record every \
+             7 ms; the throughput is that of a burst of 200 MB, and needs a larger socket.send.buffer.bytes at a real \
+             source, which the delaying relay hides",
+            SHAPE.value_bytes
         );
 
-        let mut metrics = vec![
+        let metrics = vec![
             higher(CPU_RATIO, "CPU with MirrorMaker 2 relative to a mirror", ""),
             lower(CPU_PER_GB, "CPU per GB with a mirror", "s"),
             lower(MAKER_CPU, "CPU per GB with MirrorMaker 2", "s"),
+            lower(LAG, "median lag of a mirror", "ms"),
+            lower(MAKER_LAG, "median lag of MirrorMaker 2", "ms"),
+            higher(RATE, "throughput of a mirror", "MB/s"),
+            higher(MAKER_RATE, "throughput of MirrorMaker 2", "MB/s"),
         ];
-        let mut goals = vec![Goal {
-            metric: CPU_RATIO.into(),
-            wanted: Wanted::AtLeast(10.0),
-        }];
 
-        if self.measures_speed() {
-            about += "; the lag is that of a record every 7 ms; the throughput is that of a burst of 200 MB, and \
-                      needs a larger socket.send.buffer.bytes at a real source, which the delaying relay hides";
-            metrics.extend([
-                lower(LAG, "median lag of a mirror", "ms"),
-                lower(MAKER_LAG, "median lag of MirrorMaker 2", "ms"),
-                higher(RATE, "throughput of a mirror", "MB/s"),
-                higher(MAKER_RATE, "throughput of MirrorMaker 2", "MB/s"),
-            ]);
-
-            goals.push(Goal {
-                metric: LAG.into(),
-                wanted: Wanted::AtMost((ROUND_TRIP_MS + 50) as f64),
-            });
-            goals.push(Goal {
-                metric: RATE.into(),
-                wanted: Wanted::AtLeast(50.0),
-            });
-        }
+        let goal = |metric: &'static str, wanted| Goal {
+            metric: metric.into(),
+            wanted,
+        };
+        let goals = vec![
+            goal(CPU_RATIO, Wanted::AtLeast(10.0)),
+            goal(LAG, Wanted::AtMost((ROUND_TRIP_MS + 50) as f64)),
+            goal(RATE, Wanted::AtLeast(50.0)),
+        ];
 
         Spec {
             goals,
             floor: false,
             only_dohle: true,
             client: Some(Client::Java),
-            seconds: if self.measures_speed() { 17.0 } else { 7.0 },
+            seconds: 17.0,
             preparing_seconds: 55.0,
             warming_seconds: 0.0,
-            ..Spec::new(36, self.name, about, metrics)
+            ..Spec::new(36, "mirror", about, metrics)
         }
     }
 
     fn prepare(&self, context: &Context<'_>) -> Result<Sample> {
-        let clusters = Clusters::start(context, self.codec)?;
+        let clusters = Clusters::start(context)?;
         self.warm(context, &clusters)
             .map_err(|error| clusters.explained(&error))?;
         self.clusters.replace(Some(clusters));
@@ -145,11 +113,6 @@ impl Case for Mirroring {
 }
 
 impl Mirroring {
-    /// Whether the case also has lag and throughput. MirrorMaker would take too long for a burst of small records.
-    fn measures_speed(&self) -> bool {
-        self.shape.compression == Compression::None
-    }
-
     fn warm(&self, context: &Context<'_>, clusters: &Clusters) -> Result<()> {
         self.round(context, clusters)?;
 
@@ -186,10 +149,8 @@ impl Mirroring {
         let mut sample = Sample::default();
         for (copier, cpu, lag, rate) in turns {
             sample = sample.with(cpu, self.cpu_s_per_gb(context, clusters, copier)?);
-            if self.measures_speed() {
-                sample = sample.with(lag, self.median_lag_ms(context, clusters, copier)?);
-                sample = sample.with(rate, self.mb_per_s(context, clusters, copier)?);
-            }
+            sample = sample.with(lag, self.median_lag_ms(context, clusters, copier)?);
+            sample = sample.with(rate, self.mb_per_s(context, clusters, copier)?);
         }
 
         let ratio = sample.metrics[MAKER_CPU] / sample.metrics[CPU_PER_GB];
@@ -202,8 +163,8 @@ impl Mirroring {
         clusters: &Clusters,
         copier: Copier,
     ) -> Result<f64> {
-        let batch = self.shape.build();
-        let interval = Duration::from_secs(batch.records as u64) / self.records_per_second;
+        let batch = SHAPE.build();
+        let interval = Duration::from_secs(batch.records as u64) / RECORDS_PER_SECOND;
         let count = context.seconds(3.0).div_duration_f64(interval).ceil() as u64;
         let bytes = count * batch.bytes.len() as u64;
         context.prime_for(2 * bytes)?;
@@ -217,7 +178,7 @@ impl Mirroring {
         // With large batches, the only producer is much faster than the copy.
         let batch = Shape {
             records: 250,
-            ..self.shape
+            ..SHAPE
         }
         .build();
         let count = context.count(BURST_BYTES / batch.bytes.len() as u64, 1);
@@ -243,7 +204,7 @@ impl Mirroring {
             [0],
             &Shape {
                 records: 1,
-                ..self.shape
+                ..SHAPE
             }
             .build()
             .bytes,

@@ -104,7 +104,11 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
         throughput(cpu_per_gb()),
     );
 
-    large.goals = goals(CPU_PER_GB, 2.5);
+    // The kernel's work leaves no room for a large ratio to Kafka.
+    large.goals = vec![Goal {
+        metric: CPU_PER_GB.into(),
+        wanted: Wanted::WithinFloor(1.3),
+    }];
     large.guard = guard(CPU_PER_GB, 2.0);
     large.recorded_kafka_over_floor = Some(1.6);
 

@@ -30,16 +30,11 @@ const RESTART: &str = "restart_ms";
 const TOPIC: &str = "recovery";
 const LIMIT: Duration = Duration::from_secs(120);
 const BYTES: u64 = 1_000_000_000;
+const PARTITIONS: i32 = 4;
 
-/// A restart after kill -9.
-struct Recovery {
-    name: &'static str,
-    about: &'static str,
-    partitions: u64,
-    bytes: u64,
-    batch: fn() -> Batch,
-    seconds: f64,
-    preparing_seconds: f64,
+/// The case.
+#[derive(Default)]
+pub(super) struct Recovery {
     /// The end offsets of each server when it was killed.
     ends: RefCell<BTreeMap<SocketAddr, Vec<i64>>>,
     /// The servers whose records were read back. Later rounds begin with the same files, and check only the end
@@ -47,32 +42,8 @@ struct Recovery {
     verified: RefCell<BTreeSet<SocketAddr>>,
 }
 
-/// The cases.
-pub(super) fn cases() -> Vec<Box<dyn Case>> {
-    vec![
-        Box::new(Recovery {
-            name: "recovery",
-            about: "restart after kill -9 with 1 GB in 4 partitions, until the first acknowledgement; the first round reads all data back",
-            partitions: 4,
-            bytes: BYTES,
-            batch: || Shape::plain(250, 1024).build(),
-            seconds: 9.0,
-            preparing_seconds: 35.0,
-            ends: RefCell::default(),
-            verified: RefCell::default(),
-        }),
-        Box::new(Recovery {
-            name: "recovery-2000p",
-            about: "the same with 2000 partitions of a few records each",
-            partitions: 2000,
-            bytes: 2_000_000,
-            batch: || Shape::plain(1, 1024).build(),
-            seconds: 16.0,
-            preparing_seconds: 35.0,
-            ends: RefCell::default(),
-            verified: RefCell::default(),
-        }),
-    ]
+fn stored_batch() -> Batch {
+    Shape::plain(250, 1024).build()
 }
 
 impl Case for Recovery {
@@ -81,6 +52,9 @@ impl Case for Recovery {
             lower(RESTART, "time from start to first acknowledgement", "ms"),
             lower("restart_cpu_ms", "broker CPU until then", "ms"),
         ];
+
+        let about = "restart after kill -9 with 1 GB in 4 partitions, until the first acknowledgement; the first \
+                     round reads all data back";
 
         Spec {
             goals: vec![Goal {
@@ -91,28 +65,27 @@ impl Case for Recovery {
             rounds: LONG_ROUNDS,
             // A start is cold by nature.
             warming_seconds: 0.0,
-            seconds: self.seconds,
-            preparing_seconds: self.preparing_seconds,
-            ..Spec::new(19, self.name, self.about, metrics)
+            seconds: 9.0,
+            preparing_seconds: 35.0,
+            ..Spec::new(19, "recovery", about, metrics)
         }
     }
 
     fn prepare(&self, context: &Context<'_>) -> Result<Sample> {
         let folder = context.new_own_folder()?;
-        let partitions = i32::try_from(context.count(self.partitions, 4).min(self.partitions))?;
         let mut running = context.launcher.start(&folder, context.own_address)?;
         running
             .await_ready()?
-            .create_topic(TOPIC, partitions, &[])?;
+            .create_topic(TOPIC, PARTITIONS, &[])?;
 
         let acknowledged = fill(
             &running,
-            partitions,
-            &(self.batch)(),
-            context.count(self.bytes, 1_000_000),
+            PARTITIONS,
+            &stored_batch(),
+            context.count(BYTES, 1_000_000),
         )?;
 
-        let ends = running.admin()?.end_offsets(TOPIC, partitions)?;
+        let ends = running.admin()?.end_offsets(TOPIC, PARTITIONS)?;
         running.kill()?;
 
         let records = u64::try_from(ends.iter().sum::<i64>())?;
@@ -140,7 +113,7 @@ impl Case for Recovery {
             .clone();
 
         let folder = context.own_folder();
-        let batch = (self.batch)();
+        let batch = stored_batch();
         copy(&killed_folder(context), &folder)?;
 
         let mut running = context.launcher.start(&folder, context.own_address)?;

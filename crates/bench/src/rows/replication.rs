@@ -3,7 +3,6 @@
 //! On the floor server, two consumers read everything that is produced: this is the least that a leader does.
 
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 
@@ -21,15 +20,12 @@ use crate::server::cluster::Cluster;
 
 const ALL_CPU: &str = "cluster_cpu_s_per_gb";
 const LEADER_CPU: &str = "leader_cpu_s_per_gb";
-const CATCH_UP: &str = "catch_up_s_per_gb";
 const TOPIC: &str = "replicated";
 const ACKS_ALL: i16 = -1;
 const CONNECTIONS: usize = 4;
 const IN_FLIGHT: usize = 5;
 /// The brokers write each byte three times.
 const COPIES: u64 = 3;
-/// The size of the records that a returning follower lacks.
-const MISSED_BYTES: u64 = 200_000_000;
 /// Kafka's limits for replica fetches.
 const FOLLOWING: FetchLimits = FetchLimits {
     max_bytes: 1 << 20,
@@ -99,35 +95,6 @@ impl Case for Replication {
     }
 }
 
-/// A follower that was away. It is a case of its own, because the restart undoes the warming of that broker.
-pub(super) struct CatchUp;
-
-impl Case for CatchUp {
-    fn spec(&self) -> Spec {
-        let metrics = vec![lower(
-            CATCH_UP,
-            "time until a restarted follower is in sync, per GB that it lacks",
-            "s",
-        )];
-
-        let about = "three brokers and replicas: a follower is stopped, misses 200 MB, and is started again";
-        Spec {
-            floor: false,
-            rounds: 2,
-            seconds: 9.0,
-            warming_seconds: 0.0,
-            cluster: true,
-            ..Spec::new(8, "follower-catch-up", about, metrics)
-        }
-    }
-
-    fn measure(&self, context: &Context<'_>) -> Result<Sample> {
-        with_load(context, |load| {
-            Ok(Sample::default().with(CATCH_UP, catch_up(context, load.topic)?))
-        })
-    }
-}
-
 /// Calls `measure` with the load for a new topic that node 1 leads.
 fn with_load(
     context: &Context<'_>,
@@ -154,30 +121,6 @@ fn with_load(
 
     context.running.admin()?.delete_topic(&topic)?;
     Ok(sample)
-}
-
-/// Returns the seconds that a restarted follower takes to be in sync, per GB that it lacks.
-fn catch_up(context: &Context<'_>, topic: &str) -> Result<f64> {
-    let cluster = context.cluster()?;
-    let follower = Cluster::SIZE;
-    cluster.stop(follower)?;
-
-    let load = Load {
-        context,
-        address: cluster.address(1),
-        servers: cluster.cpu(),
-        topic,
-    };
-
-    let outcome = load.produce_bytes(context.count(MISSED_BYTES, 1 << 20))?;
-    cluster.restart(context.launcher, follower)?;
-
-    let began = Instant::now();
-    cluster.await_in_sync(topic)?;
-
-    let took = began.elapsed().as_secs_f64();
-    cluster.await_ready()?;
-    Ok(took / (outcome.closed.moved_in_all.bytes as f64 / 1e9))
 }
 
 fn gigabytes(outcome: &Outcome) -> f64 {
@@ -243,15 +186,6 @@ impl Load<'_> {
             },
             are_followed,
         )
-    }
-
-    fn produce_bytes(&self, bytes: u64) -> Result<Outcome> {
-        let window = Window {
-            warm: Duration::ZERO,
-            bytes_max: bytes,
-            ..self.context.window(600.0)
-        };
-        self.closed(window, false)
     }
 
     fn on_schedule(&self) -> Result<Outcome> {

@@ -43,7 +43,7 @@ pub(crate) struct Spec {
     /// About how long Kafka usually takes until its cost is steady, in seconds. 0 means no warming.
     #[serde(default)]
     pub(crate) warming_seconds: f64,
-    /// Whether the case is one of those that the README draws on. These make no claim with fewer than five rounds.
+    /// Whether the case is often quoted and has short rounds. Such a case makes no claim with fewer than five of them.
     #[serde(default)]
     pub(crate) headline: bool,
     /// The client that the case needs.
@@ -128,6 +128,11 @@ impl Spec {
 
                 is_decisive.then_some(metric)
             })
+    }
+
+    /// Whether the README has a line for the case.
+    pub(crate) fn is_in_readme(&self) -> bool {
+        HEADLINES.iter().any(|line| line.case == self.name)
     }
 
     /// Finds a metric by name.

@@ -27,49 +27,28 @@ const ASK_EVERY: Duration = Duration::from_millis(5);
 
 /// The cases.
 pub(super) fn cases() -> Vec<Box<dyn Case>> {
-    let with = |speed| -> [Box<dyn Case>; 3] {
-        [
-            Box::new(reading::Reading(speed)),
-            Box::new(uploading::Uploading(speed)),
-            Box::new(leader_change::LeaderChange(speed)),
-        ]
-    };
-
-    [Speed::Limited, Speed::Unlimited]
-        .into_iter()
-        .flat_map(with)
-        .collect()
+    vec![
+        Box::new(reading::Reading),
+        Box::new(uploading::Uploading),
+        Box::new(leader_change::LeaderChange),
+    ]
 }
 
-/// The speed of a connection to the store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Speed {
-    Limited,
-    Unlimited,
+fn start_store(chunks: Chunks) -> Result<Store> {
+    Store::start(Some(100e6), chunks)
 }
 
-impl Speed {
-    fn store(self, chunks: Chunks) -> Result<Store> {
-        Store::start((self == Self::Limited).then_some(100e6), chunks)
-    }
+fn tiered_spec(row: u32, name: &'static str, about: &str, metrics: Vec<Metric>) -> Spec {
+    let about = format!(
+        "{about}; the store is {} ms away, and gives a connection 100 MB/s, about as real ones do",
+        DELAY.as_millis()
+    );
 
-    fn spec(self, row: u32, name: &str, about: &str, metrics: Vec<Metric>) -> Spec {
-        let (suffix, limit) = match self {
-            Self::Limited => ("", "gives a connection 100 MB/s, about as real ones do"),
-            Self::Unlimited => ("-unlimited", "does not limit the rate"),
-        };
-        let about = format!(
-            "{about}; the store is {} ms away, and {limit}",
-            DELAY.as_millis()
-        );
-        let spec = Spec::new(row, format!("{name}{suffix}"), about, metrics);
-
-        Spec {
-            floor: false,
-            only_dohle: true,
-            warming_seconds: 0.0,
-            ..spec
-        }
+    Spec {
+        floor: false,
+        only_dohle: true,
+        warming_seconds: 0.0,
+        ..Spec::new(row, name, about, metrics)
     }
 }
 

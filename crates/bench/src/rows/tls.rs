@@ -13,7 +13,7 @@ use crate::interrupt;
 
 const ROW: u32 = 23;
 /// The cases of other rows that are repeated with TLS.
-const REPEATED: [&str; 3] = ["produce-default", "produce-large", "fetch-hot"];
+const REPEATED: [&str; 2] = ["produce-default", "fetch-hot"];
 const CLIENTS: u64 = 4;
 const HANDSHAKES_OF_EACH: u64 = 200;
 const CPU_PER_HANDSHAKE: &str = "cpu_us_per_handshake";

@@ -226,14 +226,6 @@ impl Cluster {
         })
     }
 
-    /// Shuts a node down cleanly.
-    ///
-    /// # Errors
-    /// If it is the controller, is not running, or does not end in time.
-    pub(crate) fn stop(&self, id: u16) -> Result<()> {
-        self.take(id)?.stop().map(drop)
-    }
-
     /// Kills a node like `kill -9`.
     ///
     /// # Errors

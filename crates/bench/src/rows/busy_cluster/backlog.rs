@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 
-use super::{Load, P99_SAMPLES_MIN, latency_metrics, latency_sample};
-use crate::clients::traffic::{Rate, Times};
+use super::{Load, P99_SAMPLES_MIN, latency_metrics, latency_sample, with_costs};
+use crate::clients::traffic::{Rate, Times, Traffic};
 use crate::rows::Case;
 use crate::rows::context::Context;
 use crate::rows::metrics::{higher, lower};
 use crate::rows::spec::{Sample, Spec};
 
-const LOAD: Load = Load::unkeyed(Rate::PerSecond(5000));
+const LOAD: Load = Load::unkeyed(Rate::PerSecond(5000), 1);
 const OLD_RECORDS: u64 = 300_000;
 /// The number of new records. They take about as long as the backlog needs to drain.
 const NEW_RECORDS: u64 = P99_SAMPLES_MIN;
@@ -32,7 +32,7 @@ impl Case for Backlog {
             lower(DRAINED, "time until the old records are consumed", "s"),
         ];
 
-        metrics.extend(latency_metrics("", "until the producer's acknowledgement"));
+        metrics.extend(latency_metrics("until the producer's acknowledgement"));
 
         let more = format!(
             "the group resumes with a backlog of {OLD_RECORDS} records in the page cache, while {NEW_RECORDS} more are \
@@ -48,17 +48,18 @@ impl Case for Backlog {
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
         let old_records = context.count(OLD_RECORDS, 20_000);
         let new_records = context.count(NEW_RECORDS, 1000);
-        LOAD.run(context, old_records + new_records, |traffic, _| {
+        LOAD.run(context, old_records + new_records, |traffic| {
             traffic.pause_consumers()?;
 
             let old = traffic.send(old_records, Rate::FullSpeed)?;
             traffic.resume_consumers()?;
 
-            let (new, costs) = LOAD.send(context, traffic, new_records)?;
+            let send = |traffic: &mut Traffic| traffic.send(new_records, LOAD.rate);
+            let (new, costs) = with_costs(context, traffic, send)?;
             let old = traffic.times(old)?;
             let new = traffic.times(new)?;
             let mut sample = draining(&old, &new).context("no records")?;
-            sample.merge(&latency_sample("", &new.planned, &new.acknowledged));
+            sample.merge(&latency_sample(&new.planned, &new.acknowledged));
             sample.merge(&costs.sample());
 
             Ok(sample)

@@ -1,20 +1,20 @@
-//! Rows 38 to 42: producers send at one rate, and the group keeps up with them.
+//! Rows 38 to 41 and 45: producers send at one rate, and the group keeps up with them.
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 
-use super::{Load, P99_SAMPLES_MIN, latency_metrics, latency_sample};
+use super::{Costs, LEAD_IN_PER_SECOND, Load, latency_metrics, latency_sample, with_costs};
 use crate::admin::ConfigOwner;
-use crate::clients::traffic::Rate;
-use crate::headlines::HEADLINES;
+use crate::clients::traffic::{Rate, Traffic};
 use crate::rows::Case;
 use crate::rows::context::Context;
 use crate::rows::metrics::{CPU_PER_MILLION, cpu_cores, cpu_per_million, higher, memory};
 use crate::rows::spec::{Sample, Spec};
 use crate::rows::workload::RECORDS_PER_SECOND;
-use crate::statistics::ENOUGH_ROUNDS;
 
 /// The setting that makes brokers sync. It is set while the brokers run, so that Kafka stays warm.
 const FLUSH_INTERVAL: &str = "log.flush.interval.messages";
+/// About the time to create and remove the topic and the clients of a round.
+const SET_UP_SECONDS: f64 = 5.0;
 
 /// A case.
 #[derive(Clone, Copy, Debug)]
@@ -22,74 +22,61 @@ struct Steady {
     row: u32,
     name: &'static str,
     load: Load,
-    /// The records of a round.
-    records: u64,
+    /// How long the producers send in a round.
+    seconds: u64,
+    /// See [`Spec::rounds`].
+    rounds: usize,
     /// Whether the brokers sync each record before they acknowledge it.
     flushes: bool,
-    /// See [`Spec::seconds`].
-    seconds: f64,
     /// See [`Spec::warming_seconds`].
     warming_seconds: f64,
 }
 
 /// The cases.
 pub(super) fn cases() -> Vec<Box<dyn Case>> {
-    let keyed = Steady {
-        row: 40,
-        name: "cluster-keyed-2k",
-        load: Load::keyed(100, 4, Rate::PerSecond(2000)),
-        records: P99_SAMPLES_MIN,
+    // Shorter rounds would end before the records reach the disk, and miss most pauses of either broker.
+    let busy = Steady {
+        row: 45,
+        name: "cluster-20k-linger",
+        load: Load::unkeyed(Rate::PerSecond(20_000), 5),
+        seconds: 60,
+        rounds: 3,
         flushes: false,
-        seconds: 9.0,
-        warming_seconds: 20.0,
+        warming_seconds: 50.0,
     };
 
-    // The first load of a real client reaches much code that Kafka has not compiled yet.
-    let first = Steady {
-        row: 38,
-        name: "cluster-10k",
-        seconds: 6.5,
-        warming_seconds: 45.0,
-        ..keyed
-    };
-
-    let full = Steady {
-        row: 39,
-        name: "cluster-keyed-full",
-        seconds: 7.5,
-        ..keyed
+    // This gives the number of records that a p99 needs.
+    let small_batches = Steady {
+        row: 40,
+        name: "cluster-keyed-500",
+        load: Load::keyed(Rate::PerSecond(500)),
+        seconds: 20,
+        rounds: 2,
+        ..busy
     };
 
     let cases = [
+        // The first load of a real client reaches much code that Kafka has not compiled yet.
         Steady {
-            load: Load::unkeyed(Rate::PerSecond(10_000)),
-            records: 30_000,
-            ..first
+            row: 38,
+            name: "cluster-10k",
+            load: Load::unkeyed(Rate::PerSecond(10_000), 1),
+            warming_seconds: 75.0,
+            ..busy
         },
+        busy,
         Steady {
-            load: Load::keyed(100, 4, Rate::FullSpeed),
-            records: 100_000,
-            ..full
+            row: 39,
+            name: "cluster-keyed-full",
+            load: Load::keyed(Rate::FullSpeed),
+            ..busy
         },
-        keyed,
-        Steady {
-            name: "cluster-keyed-500",
-            load: Load::keyed(100, 4, Rate::PerSecond(500)),
-            seconds: 24.0,
-            ..keyed
-        },
+        small_batches,
         Steady {
             row: 41,
-            name: "cluster-keyed-2k-flush",
+            name: "cluster-keyed-500-flush",
             flushes: true,
-            ..keyed
-        },
-        Steady {
-            row: 42,
-            name: "cluster-50-producers",
-            load: Load::keyed(288, 50, Rate::PerSecond(2000)),
-            seconds: 12.0,
-            ..keyed
+            ..small_batches
         },
     ];
 
@@ -111,6 +98,42 @@ impl Steady {
 
         Ok(())
     }
+
+    fn at_fixed_rate(&self, context: &Context<'_>, per_second: u64) -> Result<Sample> {
+        let records = context.count(self.seconds * per_second, 1000);
+        self.load.run(context, records, |traffic| {
+            let send = |traffic: &mut Traffic| traffic.send(records, self.load.rate);
+            let (phase, costs) = with_costs(context, traffic, send)?;
+            let mut sample = common_sample(context, records, costs)?;
+
+            let times = traffic.times(phase)?;
+            sample.merge(&latency_sample(&times.planned, &times.consumed));
+            Ok(sample)
+        })
+    }
+
+    /// Measures no latency, which would only show the size of the producers' buffers.
+    fn at_full_speed(&self, context: &Context<'_>) -> Result<Sample> {
+        let length = context.seconds(self.seconds as f64);
+        let records_min = context.count(self.seconds * LEAD_IN_PER_SECOND, 1000);
+        self.load.run(context, records_min, |traffic| {
+            let (records, costs) = with_costs(context, traffic, |traffic| traffic.flood(length))?;
+            let cpu_per_million = costs.cpu.as_secs_f64() * 1e6 / records as f64;
+
+            Ok(common_sample(context, records, costs)?.with(CPU_PER_MILLION, cpu_per_million))
+        })
+    }
+}
+
+/// The figures of every load. Call it as soon as the records are consumed, before the brokers return any memory.
+fn common_sample(context: &Context<'_>, records: u64, costs: Costs) -> Result<Sample> {
+    let per_second = records as f64 / costs.elapsed.as_secs_f64();
+    let resident_mb = context.resident_bytes_of_all()? / 1e6;
+
+    Ok(costs
+        .sample()
+        .with(RECORDS_PER_SECOND, per_second)
+        .with(&memory().name, resident_mb))
 }
 
 impl Case for Steady {
@@ -120,7 +143,7 @@ impl Case for Steady {
             Rate::FullSpeed => vec![rate, cpu_per_million()],
             Rate::PerSecond(_) => [
                 &[cpu_cores()][..],
-                &latency_metrics("", "from producer to consumer"),
+                &latency_metrics("from producer to consumer"),
                 &[rate],
             ]
             .concat(),
@@ -136,16 +159,13 @@ impl Case for Steady {
         let spec = self.load.spec(
             self.row,
             self.name,
-            &format!("{} records in a round{flush}", self.records),
+            &format!("rounds of {} s{flush}", self.seconds),
             metrics,
         );
 
-        let headline = HEADLINES.iter().any(|line| line.case == self.name);
-        let rounds = if headline { ENOUGH_ROUNDS } else { spec.rounds };
         Spec {
-            headline,
-            rounds,
-            seconds: self.seconds,
+            rounds: self.rounds,
+            seconds: self.seconds as f64 + SET_UP_SECONDS,
             warming_seconds: self.warming_seconds,
             ..spec
         }
@@ -157,33 +177,10 @@ impl Case for Steady {
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
-        let records = context.count(self.records, 1000);
-        self.load.run(context, records, |traffic, _| {
-            let (phase, costs) = self.load.send(context, traffic, records)?;
-            let times = traffic.times(phase)?;
-            let (first, last) = times
-                .planned
-                .first()
-                .zip(times.consumed.iter().max())
-                .context("no records")?;
-
-            let mut sample = match self.load.rate {
-                // At full speed, a latency would only measure the producers' buffers.
-                Rate::FullSpeed => Sample::default().with(
-                    CPU_PER_MILLION,
-                    costs.cpu.as_secs_f64() * 1e6 / records as f64,
-                ),
-                Rate::PerSecond(_) => latency_sample("", &times.planned, &times.consumed),
-            };
-
-            sample.merge(&costs.sample());
-            Ok(sample
-                .with(
-                    RECORDS_PER_SECOND,
-                    records as f64 / last.saturating_sub(*first).as_secs_f64(),
-                )
-                .with(&memory().name, context.resident_bytes_of_all()? / 1e6))
-        })
+        match self.load.rate {
+            Rate::PerSecond(per_second) => self.at_fixed_rate(context, per_second),
+            Rate::FullSpeed => self.at_full_speed(context),
+        }
     }
 
     fn clean(&self, context: &Context<'_>) -> Result<()> {

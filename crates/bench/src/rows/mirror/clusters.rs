@@ -42,8 +42,8 @@ pub(super) struct Clusters {
 }
 
 impl Clusters {
-    /// Starts everything, but does not wait for MirrorMaker, which writes with this codec.
-    pub(super) fn start(context: &Context<'_>, codec: &str) -> Result<Self> {
+    /// Starts everything, but does not wait for MirrorMaker.
+    pub(super) fn start(context: &Context<'_>) -> Result<Self> {
         let folder = tempfile::tempdir_in(context.work)?;
         let path = |name| folder.path().join(name);
         let relay = Relay::start(
@@ -83,7 +83,7 @@ impl Clusters {
         let topic = Copier::MirrorMaker.topic();
         let properties = format!(
             "{MIRROR_MAKER_PROPERTIES}source.bootstrap.servers={far}\ndestination.bootstrap.servers={near}\n\
-             topics={topic}\ndestination.producer.compression.type={codec}\n"
+             topics={topic}\n"
         );
         std::fs::write(&file, properties)?;
 

@@ -13,7 +13,7 @@ use dohle_protocol::messages::{
     ElectLeadersResponse,
 };
 
-use super::{ENABLE, LIMIT, Speed, TOPIC, await_manifest, await_remote};
+use super::{ENABLE, LIMIT, TOPIC, await_manifest, await_remote, start_store, tiered_spec};
 use crate::admin::{Admin, ConfigOwner, succeeded};
 use crate::frames::batches::Shape;
 use crate::frames::{requests, versions};
@@ -38,7 +38,7 @@ const CHANGE: &str = "change_ms";
 const ORDINARY_CHANGE: &str = "ordinary_change_ms";
 const MANIFEST: &str = "manifest_ms";
 
-pub(super) struct LeaderChange(pub(super) Speed);
+pub(super) struct LeaderChange;
 
 impl Case for LeaderChange {
     fn spec(&self) -> Spec {
@@ -66,12 +66,12 @@ impl Case for LeaderChange {
         Spec {
             goals,
             seconds: 4.0,
-            ..self.0.spec(35, "tiered-leader-change", about, metrics)
+            ..tiered_spec(35, "tiered-leader-change", about, metrics)
         }
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
-        let store = self.0.store(Chunks::Kept)?;
+        let store = start_store(Chunks::Kept)?;
         let folder = context.new_own_folder()?;
         let cluster = Cluster::start(
             context.launcher,

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::{ENABLE, LIMIT, SHAPE, Speed, TOPIC, await_remote, with_broker};
+use super::{ENABLE, LIMIT, SHAPE, TOPIC, await_remote, start_store, tiered_spec, with_broker};
 use crate::admin::ConfigOwner;
 use crate::frames::batches::Batch;
 use crate::frames::requests::{self, FetchLimits};
@@ -31,7 +31,7 @@ const FIRST: &str = "first_record_ms";
 const CONSUMER: &str = "consumer_mb_per_s";
 const DOWNLOAD: &str = "download_mb_per_s";
 
-pub(super) struct Reading(pub(super) Speed);
+pub(super) struct Reading;
 
 impl Case for Reading {
     fn spec(&self) -> Spec {
@@ -61,12 +61,12 @@ impl Case for Reading {
         Spec {
             goals,
             seconds: 6.0,
-            ..self.0.spec(33, "tiered-read", about, metrics)
+            ..tiered_spec(33, "tiered-read", about, metrics)
         }
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
-        let store = self.0.store(Chunks::Kept)?;
+        let store = start_store(Chunks::Kept)?;
         let batch = SHAPE.build();
         let folder = context.new_own_folder()?;
         let end = with_broker(context, &store, |broker| {

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
-use super::{ASK_EVERY, ENABLE, LIMIT, SHAPE, Speed, TOPIC, await_manifest, with_broker};
+use super::{
+    ASK_EVERY, ENABLE, LIMIT, SHAPE, TOPIC, await_manifest, start_store, tiered_spec, with_broker,
+};
 use crate::frames::requests;
 use crate::interrupt::wait_for;
 use crate::load::drive::{Plan, Scheduled};
@@ -12,7 +14,7 @@ use crate::load::exchange::Produce;
 use crate::load::meter::Window;
 use crate::rows::Case;
 use crate::rows::context::Context;
-use crate::rows::metrics::{CPU_PER_GB, P99, lower};
+use crate::rows::metrics::{CPU_PER_GB, P99, P99_BESIDE_BULK_MAX_US, lower};
 use crate::rows::spec::{Goal, Sample, Spec, Wanted};
 use crate::server::Running;
 use crate::store::{Chunks, Store};
@@ -25,7 +27,7 @@ const P99_RATIO: &str = "p99_ratio";
 const PLAIN_CPU: &str = "plain_cpu_s_per_gb";
 const PLAIN_P99: &str = "plain_p99_us";
 
-pub(super) struct Uploading(pub(super) Speed);
+pub(super) struct Uploading;
 
 struct Cost {
     cpu_s_per_gb: f64,
@@ -52,21 +54,21 @@ impl Case for Uploading {
                 wanted: Wanted::AtMost(1.33),
             },
             Goal {
-                metric: P99_RATIO.into(),
-                wanted: Wanted::AtMost(1.5),
+                metric: P99.into(),
+                wanted: Wanted::AtMost(P99_BESIDE_BULK_MAX_US),
             },
         ];
 
         Spec {
             goals,
             seconds: 7.0,
-            ..self.0.spec(34, "tiered-upload", about, metrics)
+            ..tiered_spec(34, "tiered-upload", about, metrics)
         }
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
         let cost = |is_tiered| -> Result<Cost> {
-            let store = self.0.store(Chunks::Counted)?;
+            let store = start_store(Chunks::Counted)?;
             let folder = context.new_own_folder()?;
             let cost = with_broker(context, &store, |broker| {
                 produce(context, broker, &store, is_tiered)
