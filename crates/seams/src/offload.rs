@@ -12,6 +12,12 @@ pub trait Offload: Send + Sync + Debug {
     /// Queues `work`. Jobs may run in any order and in parallel.
     fn spawn(&self, work: Box<dyn FnOnce() + Send>);
 
+    /// Like [`Self::spawn`], for work that may be left out. If the pool has no thread and the system refuses one, this
+    /// drops `work` at once, where `spawn` would wait for a thread.
+    fn spawn_optional(&self, work: Box<dyn FnOnce() + Send>) {
+        self.spawn(work);
+    }
+
     /// Creates a pool of at most `threads_max` threads, at least one. Its work never waits for that of this pool or of
     /// any other one. A pool that was never used has no threads, and an idle one keeps a single thread. `name`
     /// appears in the names of its threads; the system shows the first 15 bytes.

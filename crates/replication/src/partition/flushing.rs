@@ -207,13 +207,16 @@ impl Partition {
         };
 
         let this = self.this.clone();
-        self.directory().pools().writebacks.spawn(Box::new(move || {
+        let run = move || {
             if let Err(error) = writeback.run()
                 && let Some(this) = this.upgrade()
             {
                 this.fail(&error);
             }
-        }));
+        };
+
+        let pool = &self.directory().pools().writebacks;
+        pool.spawn_optional(Box::new(run));
     }
 
     fn queue_flush(&self) {

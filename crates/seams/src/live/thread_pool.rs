@@ -16,6 +16,7 @@ const WORKING_THREAD_LIFE: Duration = Duration::from_secs(30);
 /// up all threads for a while.
 const START_ATTEMPTS_MAX: u32 = 100;
 const START_DELAY: Duration = Duration::from_millis(50);
+const STACK_BYTES: usize = 512 * 1024;
 
 type Job = Box<dyn FnOnce() + Send>;
 
@@ -34,6 +35,7 @@ struct Shared {
     name: &'static str,
     threads_max: usize,
     working_thread_life: Duration,
+    stack_bytes: usize,
     queue: Mutex<Queue>,
     work: Condvar,
 }
@@ -66,6 +68,7 @@ impl ThreadPool {
             name,
             threads_max,
             working_thread_life,
+            stack_bytes: STACK_BYTES,
             queue,
             work,
         }))
@@ -101,6 +104,22 @@ impl Offload for ThreadPool {
         }
     }
 
+    fn spawn_optional(&self, work: Job) {
+        let mut queue = self.0.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        if queue.threads == 0 {
+            if let Err(error) = self.0.start_thread() {
+                tracing::debug!(%error, "cannot start a thread for optional work");
+                return;
+            }
+
+            queue.threads = 1;
+        }
+
+        // The last thread of a pool that is in use never exits.
+        drop(queue);
+        self.spawn(work);
+    }
+
     fn pool(&self, name: &'static str, threads_max: usize) -> Arc<dyn Offload> {
         Arc::new(Self::new(name, threads_max))
     }
@@ -116,7 +135,7 @@ impl Shared {
         let shared = Arc::clone(self);
         let builder = std::thread::Builder::new()
             .name(self.name.to_owned())
-            .stack_size(512 * 1024);
+            .stack_size(self.stack_bytes);
         builder.spawn(move || shared.run()).map(drop)
     }
 
@@ -195,6 +214,23 @@ mod tests {
         release.send(()).unwrap();
         waiting.await.unwrap();
         queued.await;
+    }
+
+    #[test]
+    fn optional_work_is_dropped_only_while_no_thread_can_start() {
+        let is_run = |pool: &ThreadPool| {
+            let (sender, receiver) = std::sync::mpsc::channel();
+            pool.spawn_optional(Box::new(move || sender.send(()).unwrap()));
+            receiver.recv().is_ok()
+        };
+
+        // No system has room for this stack.
+        let mut pool = ThreadPool::new("test", 1);
+        Arc::get_mut(&mut pool.0).unwrap().stack_bytes = 1 << 60;
+        assert!(!is_run(&pool));
+
+        Arc::get_mut(&mut pool.0).unwrap().stack_bytes = STACK_BYTES;
+        assert!(is_run(&pool));
     }
 
     /// Waits until the only thread of a pool has found nothing more to do, or its successor has.
