@@ -1,4 +1,4 @@
-//! The memory limit that control groups of version 1 or 2 impose on this process.
+//! The limits that control groups of version 1 or 2 impose on this process.
 
 use std::path::{Path, PathBuf};
 
@@ -8,11 +8,44 @@ use procfs::process::{MountInfo, Process};
 /// The value from which a limit counts as none. Version 1 reports a number near 2^63 if there is no limit.
 const NO_LIMIT_FROM: u64 = 1 << 60;
 
-/// The lowest limit in bytes of the process's group and those above it. `None` if there is none.
+/// A controller of control groups, and the names of the files with its limits.
+struct Controller {
+    name: &'static str,
+    version_1: &'static [&'static str],
+    version_2: &'static [&'static str],
+}
+
+const MEMORY: Controller = Controller {
+    name: "memory",
+    // The statistics include the limits of groups that a container cannot see, such as that of its task in Amazon ECS.
+    version_1: &["memory.limit_in_bytes", "memory.stat"],
+    // Above `memory.high`, the kernel all but stops the process.
+    version_2: &["memory.max", "memory.high"],
+};
+
+const PIDS: Controller = Controller {
+    name: "pids",
+    version_1: &["pids.max"],
+    version_2: &["pids.max"],
+};
+
+/// The limit of the memory in bytes. `None` if there is none.
 pub(crate) fn memory_limit() -> Option<u64> {
+    lowest_limit(&MEMORY)
+}
+
+/// The limit of the number of threads. `None` if there is none.
+pub(crate) fn thread_limit() -> Option<u64> {
+    lowest_limit(&PIDS)
+}
+
+/// The lowest limit of the process's group and those above it.
+fn lowest_limit(controller: &Controller) -> Option<u64> {
     let process = Process::myself().ok()?;
-    let files = limit_files(&process.cgroups().ok()?.0, &process.mountinfo().ok()?.0);
-    files
+    let groups = process.cgroups().ok()?.0;
+    let mounts = process.mountinfo().ok()?.0;
+
+    limit_files(controller, &groups, &mounts)
         .iter()
         .filter_map(|file| limit_in(&std::fs::read_to_string(file).ok()?))
         .min()
@@ -35,22 +68,23 @@ fn limit_in(text: &str) -> Option<u64> {
 }
 
 /// The files that may contain a limit.
-fn limit_files(groups: &[ProcessCGroup], mounts: &[MountInfo]) -> Vec<PathBuf> {
+fn limit_files(
+    controller: &Controller,
+    groups: &[ProcessCGroup],
+    mounts: &[MountInfo],
+) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for mount in mounts {
-        let (names, group): (&[&str], _) = match mount.fs_type.as_str() {
-            // Above `memory.high`, the kernel all but stops the process.
+        let (names, group) = match mount.fs_type.as_str() {
             "cgroup2" => (
-                &["memory.max", "memory.high"],
+                controller.version_2,
                 groups.iter().find(|group| group.hierarchy == 0),
             ),
-            "cgroup" if mount.super_options.contains_key("memory") => (
-                // The statistics include the limits of groups that a container cannot see, such as that of its task in
-                // Amazon ECS.
-                &["memory.limit_in_bytes", "memory.stat"],
+            "cgroup" if mount.super_options.contains_key(controller.name) => (
+                controller.version_1,
                 groups
                     .iter()
-                    .find(|group| group.controllers.iter().any(|name| name == "memory")),
+                    .find(|group| group.controllers.iter().any(|name| name == controller.name)),
             ),
             _ => continue,
         };
@@ -80,7 +114,7 @@ mod tests {
 
     fn files(groups: &str, mount: &str) -> Vec<String> {
         let groups = ProcessCGroups::from_buf_read(groups.as_bytes()).unwrap().0;
-        let files = limit_files(&groups, &[MountInfo::from_line(mount).unwrap()]);
+        let files = limit_files(&MEMORY, &groups, &[MountInfo::from_line(mount).unwrap()]);
         files
             .iter()
             .map(|file| file.display().to_string())

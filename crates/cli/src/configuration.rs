@@ -108,6 +108,11 @@ pub(crate) fn load(
     }
 
     #[cfg(target_os = "linux")]
+    if let Some(limit) = thread_limit() {
+        settings.set_thread_limit(limit);
+    }
+
+    #[cfg(target_os = "linux")]
     if let Some(limit_bytes) = crate::cgroup::memory_limit() {
         settings.set_memory_limit(limit_bytes);
     }
@@ -118,6 +123,18 @@ pub(crate) fn load(
 
     complete(&mut settings, disk)?;
     Ok(ServerConfig::resolve(&settings)?)
+}
+
+/// The number of threads that the cgroup and `ulimit -u` allow. Other processes may use some of them.
+#[cfg(target_os = "linux")]
+fn thread_limit() -> Option<u64> {
+    use rustix::process::{Resource, getrlimit};
+
+    let limits = [
+        crate::cgroup::thread_limit(),
+        getrlimit(Resource::Nproc).current,
+    ];
+    limits.into_iter().flatten().min()
 }
 
 /// Adds what the settings refer to.

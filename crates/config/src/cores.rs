@@ -8,18 +8,32 @@ use crate::settings::Settings;
 
 const CORES: &str = "cpu.cores";
 pub(crate) const REPLICA_FETCHERS: &str = "num.replica.fetchers";
-/// Any limit of the memory has room for this many workers.
-const WORKERS_IN_ANY_MEMORY: usize = 8;
+/// No limit of the memory or of threads lowers the number of workers below this.
+const WORKERS_WITHIN_ANY_LIMIT: usize = 8;
+/// A worker takes two threads. The others are left for the pools, which grow while a disk is slow.
+const THREADS_FOR_A_WORKER: usize = 16;
 /// A fetcher receives, checks and writes in turn, about 1 GB/s. Fewer cores cannot serve more than that from each of
 /// their leaders, and each further fetcher costs requests.
 const CORES_FOR_A_FETCHER: usize = 8;
 /// Enough for a link of 25 Gbit/s.
 const FETCHERS_MAX: usize = 4;
 
+/// What the system allows a process to use, as far as that is known.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Capacity {
+    cores: Option<NonZeroUsize>,
+    threads: Option<usize>,
+}
+
 impl Settings {
     /// Notes the number of cores that the process may use. Without this or `cpu.cores`, a node assumes one.
     pub fn set_available_cores(&mut self, cores: NonZeroUsize) {
-        self.available_cores = Some(cores);
+        self.capacity.cores = Some(cores);
+    }
+
+    /// Notes the number of threads that the system allows.
+    pub fn set_thread_limit(&mut self, threads: u64) {
+        self.capacity.threads = usize::try_from(threads).ok();
     }
 }
 
@@ -29,7 +43,7 @@ impl ServerConfig {
     pub fn cores(&self) -> usize {
         let text = self.static_values().get(CORES);
         let set = text.and_then(|text| text.trim().parse().ok());
-        let cores = set.or(self.available_cores());
+        let cores = set.or(self.capacity().cores);
         cores.map_or(1, NonZeroUsize::get)
     }
 
@@ -37,7 +51,7 @@ impl ServerConfig {
     #[must_use]
     pub fn workers(&self) -> usize {
         match self.origin("num.io.threads") {
-            ConfigSource::Default => self.cores_within_memory(),
+            ConfigSource::Default => self.cores_within_limits(),
             _ => usize::try_from(self.num_io_threads).map_or(1, |max| max.min(self.cores())),
         }
     }
@@ -47,16 +61,19 @@ impl ServerConfig {
     pub fn replica_fetchers(&self) -> usize {
         match self.origin(REPLICA_FETCHERS) {
             ConfigSource::Default => {
-                (self.cores_within_memory() / CORES_FOR_A_FETCHER).clamp(1, FETCHERS_MAX)
+                (self.cores_within_limits() / CORES_FOR_A_FETCHER).clamp(1, FETCHERS_MAX)
             }
             _ => usize::try_from(self.num_replica_fetchers).unwrap_or(1),
         }
     }
 
-    /// A container often has a small limit of the memory, and sees all cores of a large machine.
-    fn cores_within_memory(&self) -> usize {
-        let room = self.memory_budget().map_or(usize::MAX, |it| it.workers);
-        self.cores().min(room.max(WORKERS_IN_ANY_MEMORY))
+    /// A container often has small limits of memory and threads, and sees all cores of a large machine.
+    fn cores_within_limits(&self) -> usize {
+        let by_memory = self.memory_budget().map_or(usize::MAX, |it| it.workers);
+        let by_threads = self.capacity().threads.unwrap_or(usize::MAX) / THREADS_FOR_A_WORKER;
+        let room = by_memory.min(by_threads).max(WORKERS_WITHIN_ANY_LIMIT);
+
+        self.cores().min(room)
     }
 }
 
@@ -103,6 +120,18 @@ mod tests {
     }
 
     #[test]
+    fn limit_of_threads_lowers_the_default_down_to_eight_workers() {
+        let workers = |threads| {
+            let mut settings = Settings::built_in();
+            settings.set_override("cpu.cores=64").unwrap();
+            settings.set_thread_limit(threads);
+            ServerConfig::resolve(&settings).unwrap().0.workers()
+        };
+
+        assert_eq!([100, 256, 4096].map(workers), [8, 16, 64]);
+    }
+
+    #[test]
     fn set_workers_are_not_lowered_for_the_memory() {
         let config = node(64, &["memory.limit.bytes=67108864", "num.io.threads=32"]);
         assert_eq!(config.workers(), 32);
@@ -120,5 +149,15 @@ mod tests {
             [1, 3, 8, 9].map(|to| change(32, to)),
             [true, true, true, false]
         );
+    }
+
+    #[test]
+    fn running_node_can_return_to_its_derived_fetchers() {
+        let layer = BTreeMap::from([(REPLICA_FETCHERS.to_owned(), "8".to_owned())]);
+        let changed = validate_dynamic_settings(&node(32, &[]), Layer::Broker, &layer).unwrap();
+        assert_eq!(changed.replica_fetchers(), 8);
+
+        let reverted = validate_dynamic_settings(&changed, Layer::Broker, &BTreeMap::new());
+        assert_eq!(reverted.unwrap().replica_fetchers(), 4);
     }
 }

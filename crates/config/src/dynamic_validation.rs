@@ -234,8 +234,12 @@ fn check_changes(current: &ServerConfig, new: &ServerConfig) -> Result<(), Dynam
     check_cleaner_threads(current, new)?;
 
     for name in THREAD_POOLS {
-        let after = new.value(name).as_i64();
-        check_threads(name, threads_before(current, name, after), after)?;
+        let described = check_threads(name, current.value(name).as_i64(), new.value(name).as_i64());
+        if name == REPLICA_FETCHERS {
+            described.or_else(|_| check_running_fetchers(current, new))?;
+        } else {
+            described?;
+        }
     }
 
     check_local_retention(current, new)
@@ -248,16 +252,14 @@ fn check_changes(current: &ServerConfig, new: &ServerConfig) -> Result<(), Dynam
     Ok(())
 }
 
-/// The number of threads that a change to `after` is compared with. A node may run more replica fetchers than Kafka's
-/// default. Scripts start from that default and operators from the real number, so the nearer of the two counts.
-fn threads_before(current: &ServerConfig, name: &str, after: Option<i64>) -> Option<i64> {
-    let described = current.value(name).as_i64()?;
-    if name != REPLICA_FETCHERS {
-        return Some(described);
-    }
-
-    let running = i64::try_from(current.replica_fetchers()).ok()?;
-    Some(after?.min(running).max(described))
+/// A node may run more replica fetchers than the default that it describes. Scripts for Kafka start from that default,
+/// and operators from the real number, so a change has to pass only one of the two checks.
+fn check_running_fetchers(
+    current: &ServerConfig,
+    new: &ServerConfig,
+) -> Result<(), DynamicSettingError> {
+    let running = |config: &ServerConfig| i64::try_from(config.replica_fetchers()).ok();
+    check_threads(REPLICA_FETCHERS, running(current), running(new))
 }
 
 fn check_threads(

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +9,7 @@ use std::time::Duration;
 use dohle_model::BrokerId;
 
 use crate::broker_values::BrokerValues;
+use crate::cores::Capacity;
 use crate::dynamic_layers::DynamicLayers;
 use crate::listener::{Listener, SecurityProtocol};
 use crate::property::{DefaultValue, Scope, properties};
@@ -585,8 +585,8 @@ impl ServerConfig {
         &self.sources.file.providers
     }
 
-    /// The number of cores that the process may use, if it is known.
-    pub(crate) fn available_cores(&self) -> Option<NonZeroUsize> {
-        self.sources.file.available_cores
+    /// What the system allows the process to use.
+    pub(crate) fn capacity(&self) -> Capacity {
+        self.sources.file.capacity
     }
 }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::num::NonZeroUsize;
 
+use crate::cores::Capacity;
 use crate::founders::{FOUNDERS, entries};
 use crate::references::Providers;
 use crate::resolution::parse_voter;
@@ -160,8 +160,7 @@ pub struct Settings {
     pub(crate) file: Option<String>,
     /// The config providers. They are known once the references are resolved.
     pub(crate) providers: Providers,
-    /// The number of cores that the process may use.
-    pub(crate) available_cores: Option<NonZeroUsize>,
+    pub(crate) capacity: Capacity,
 }
 
 impl Settings {

@@ -221,8 +221,8 @@ impl Admin {
     }
 
     /// Like [`describe_health`](Self::describe_health) but much faster in a large cluster. It asks only the nodes that
-    /// have answered in `liveness`. Its
-    /// [findings](ClusterHealth::findings) lack only the stuck transactions and the note about `flush.messages`.
+    /// have answered in `liveness`. Its [findings](ClusterHealth::findings) lack only those about transactions and the
+    /// note about `flush.messages`.
     /// The log directories list no replicas, `min_isr` is 1 in topics whose replicas are all in sync and as well
     /// spread over the racks as possible, no streams group is described, and no backlog is measured.
     pub async fn describe_health_briefly(

@@ -109,9 +109,13 @@ impl DataRuntime {
             seen: BTreeSet::new(),
         };
 
-        std::thread::Builder::new()
-            .name("watchdog".to_owned())
-            .spawn(move || watchdog.run())?;
+        let builder = std::thread::Builder::new().name("watchdog".to_owned());
+        if let Err(error) = builder.spawn(move || watchdog.run()) {
+            // Some workers may have got no thread either, and dropping the runtime would wait for them.
+            runtime.shutdown_background();
+            return Err(error);
+        }
+
         Ok(Self { watch, runtime })
     }
 
