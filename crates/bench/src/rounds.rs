@@ -2,7 +2,6 @@
 
 use crate::results::CaseResult;
 use crate::rows::spec::Spec;
-use crate::statistics::ENOUGH_ROUNDS;
 
 /// The limit for cases with a line in the README. Two more rounds outweigh a disturbance that has spoiled two of five.
 const HEADLINE_ROUNDS_MAX: usize = 7;
@@ -15,7 +14,7 @@ const RESERVE: f64 = 0.8;
 pub(crate) enum Need {
     /// The case has not had its minimum. No time limit takes these rounds away.
     Required,
-    /// The case's figures are unstable, and it has had fewer than five rounds.
+    /// The case's figures are unstable, and it has had too few rounds to claim their spread.
     Unstable,
     /// The case has had fewer rounds than its definition asks for, or it is an unstable line of the README with fewer
     /// than seven.
@@ -54,10 +53,8 @@ impl TimeLeft {
 
 /// The number of rounds that a case gets even if time is short. A single one would not show whether it is stable.
 pub(crate) fn required(spec: &Spec) -> usize {
-    if spec.headline {
-        ENOUGH_ROUNDS
-    } else if spec.is_in_readme() {
-        spec.rounds
+    if spec.headline || spec.is_in_readme() {
+        spec.enough_rounds()
     } else {
         spec.rounds.saturating_sub(1).max(2)
     }
@@ -85,7 +82,7 @@ pub(crate) fn need(case: &CaseResult, servers: &[&str]) -> Need {
 
     if done < required(spec) {
         Need::Required
-    } else if is_unstable && done < ENOUGH_ROUNDS {
+    } else if is_unstable && done < spec.enough_rounds() {
         Need::Unstable
     } else if done < wanted {
         Need::Wanted

@@ -166,7 +166,7 @@ impl<'a> Judged<'a> {
             .case
             .figures(metric, self.results.server(Role::Ours)?)?;
         let is_stable = self.is_stable(ours);
-        let has_bounds = ours.count >= ENOUGH_ROUNDS;
+        let has_bounds = ours.count >= self.case.spec.enough_rounds();
 
         Some(Finding {
             value: rounded(ours.median),
@@ -201,7 +201,7 @@ impl<'a> Judged<'a> {
             low: above.low / below.high,
             high: above.high / below.low,
             is_stable: are_warm && self.is_stable(one) && self.is_stable(other),
-            has_bounds: are_warm && one.count.min(other.count) >= ENOUGH_ROUNDS,
+            has_bounds: are_warm && one.count.min(other.count) >= self.case.spec.enough_rounds(),
             is_saturated: false,
         })
     }

@@ -25,7 +25,7 @@ const DETAILS: &str = "\
     - The killed leader is not the controller, and Kafka's pause is its default `broker.session.timeout.ms`.\n\
     - A start lasts until the first acknowledged record. Except for start and failover, Kafka is warmed with each load.\n\
     - A figure is the median of its rounds. If they spread by more than a fifth, it is a range: their quartiles, or all of fewer than five rounds.\n  \
-    With five rounds or more, \"at least\" compares the closest ends of the two spreads. A single round may lie outside them.\n";
+    With five rounds, or three of a minute, \"at least\" compares the closest ends of the two spreads. A single round may lie outside them.\n";
 
 /// A line that was measured.
 pub(super) struct MeasuredLine<'a> {

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::clients::Client;
 use crate::headlines::HEADLINES;
 use crate::latencies::CurvePoint;
+use crate::statistics::ENOUGH_ROUNDS;
 
 /// A text that is either a literal or read from a results file.
 pub(crate) type Text = Cow<'static, str>;
@@ -16,6 +17,8 @@ pub(crate) type Text = Cow<'static, str>;
 const ROUNDS: usize = 3;
 /// Number of rounds for cases that take half a minute each with Kafka.
 pub(crate) const LONG_ROUNDS: usize = 2;
+/// In seconds.
+const MINUTE: f64 = 60.0;
 
 /// The definition of a case.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -128,6 +131,16 @@ impl Spec {
 
                 is_decisive.then_some(metric)
             })
+    }
+
+    /// The number of rounds whose spread may be claimed. A round of a minute evens out most disturbances by itself,
+    /// and the spread of three is their whole range.
+    pub(crate) fn enough_rounds(&self) -> usize {
+        if self.seconds >= MINUTE {
+            ROUNDS
+        } else {
+            ENOUGH_ROUNDS
+        }
     }
 
     /// Whether the README has a line for the case.
