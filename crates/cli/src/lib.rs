@@ -48,6 +48,7 @@ mod tcp_network;
 mod tls_settings;
 mod tls_stores;
 mod version;
+mod worker_count;
 
 use std::ffi::OsString;
 use std::io::Write;

@@ -72,26 +72,22 @@ pub(crate) fn run(options: &ServerOptions, started: Instant) -> anyhow::Result<E
     let open_files_max = raise_open_files_limit();
     adopt_memory_budget(&config);
 
-    tracing::info!(
-        cpu.cores = config.cores(),
-        workers = config.workers(),
-        num.replica.fetchers = config.replica_fetchers(),
-        "numbers of threads"
-    );
-
     let waiting_max = config
         .memory_budget()
         .map_or(usize::MAX, |budget| budget.waiting_threads);
 
     // The workers come last, because they may use up the system's limit of threads.
     let control = control_runtime().context("cannot start the control runtime")?;
-    let workers = config.workers();
-    let data = DataRuntime::start_with_at_most("dohle-data", workers, waiting_max).with_context(|| {
-        format!(
-            "cannot start {workers} workers with two threads each; lower num.io.threads, or raise the system's limit \
-             of threads"
-        )
-    })?;
+    let workers = crate::worker_count::of(&config)?;
+    tracing::info!(
+        cpu.cores = config.cores(),
+        workers,
+        num.replica.fetchers = config.replica_fetchers(),
+        "numbers of threads"
+    );
+
+    let data = DataRuntime::start_with_at_most("dohle-data", workers, waiting_max)
+        .context("cannot start the data runtime")?;
 
     // Before anything takes time: the first process of a container does not receive signals that it has no handler for.
     let signals = control.block_on(async { Signals::listen(&LiveDisk) })?;
