@@ -144,7 +144,7 @@ pub(crate) struct StoredSchema {
     pub(crate) content: Content,
     pub(crate) guid: Uuid,
     /// The digest of each [`LookupForm`], once a lookup has needed it. `None` if the schema does not parse.
-    pub(crate) lookup_digests: [OnceCell<Option<Digest>>; 3],
+    pub(crate) lookup_digests: [OnceCell<Option<Digest>>; 4],
     /// Whether clients disagree on a message index, once the status has needed that.
     pub(crate) has_ambiguous_index: OnceCell<bool>,
 }
@@ -156,4 +156,6 @@ pub(crate) enum LookupForm {
     Normalized,
     /// What Confluent's registry would have stored of a Protobuf descriptor.
     Reduced,
+    /// The normalized text with a `map<>` for each map of a Protobuf schema.
+    Folded,
 }

@@ -127,6 +127,8 @@ pub(crate) struct Record {
 pub(crate) struct SchemaValue {
     pub(crate) id: i32,
     pub(crate) is_deleted: bool,
+    /// Whether the schema is the Protobuf file of an earlier version, for clients that count its messages differently.
+    pub(crate) is_variant: bool,
     pub(crate) content: Content,
     /// The members that only other registries know. They are kept when the record is written again.
     pub(crate) unknown: Map<String, Value>,
@@ -139,6 +141,8 @@ struct SchemaMembers {
     schema: String,
     #[serde(default, deserialize_with = "or_default")]
     deleted: bool,
+    #[serde(default, deserialize_with = "or_default")]
+    dohle_variant: bool,
     schema_type: Option<String>,
     #[serde(default, deserialize_with = "or_default")]
     references: Vec<Reference>,
@@ -149,6 +153,17 @@ struct SchemaMembers {
 }
 
 impl SchemaValue {
+    /// The value of a live version that is no variant.
+    pub(crate) fn new(id: i32, content: Content) -> Self {
+        Self {
+            id,
+            is_deleted: false,
+            is_variant: false,
+            content,
+            unknown: Map::new(),
+        }
+    }
+
     pub(crate) fn decode(value: Value) -> Option<Self> {
         let members: SchemaMembers = serde_json::from_value(value).ok()?;
         let content = Content {
@@ -167,6 +182,7 @@ impl SchemaValue {
         Some(Self {
             id: members.id,
             is_deleted: members.deleted,
+            is_variant: members.dohle_variant,
             content,
             unknown,
         })
@@ -192,6 +208,10 @@ impl SchemaValue {
         members.insert("version".to_owned(), json!(version));
         members.insert("id".to_owned(), json!(self.id));
         members.insert("deleted".to_owned(), json!(self.is_deleted));
+
+        if self.is_variant {
+            members.insert("dohleVariant".to_owned(), json!(true));
+        }
 
         Key::Schema(subject.clone(), version).with(&members.into())
     }

@@ -32,6 +32,8 @@ pub(crate) type Versions = BTreeMap<i32, Version>;
 pub(crate) struct Version {
     pub(crate) id: i32,
     pub(crate) is_deleted: bool,
+    /// See [`SchemaValue::is_variant`].
+    pub(crate) is_variant: bool,
     pub(crate) schema: Rc<StoredSchema>,
     /// See [`SchemaValue::unknown`].
     pub(crate) unknown: Option<Box<Map<String, Value>>>,
@@ -45,6 +47,19 @@ pub(crate) struct Entry<'a> {
     pub(crate) subject: &'a Subject,
     pub(crate) number: i32,
     pub(crate) version: &'a Version,
+}
+
+/// The latest among versions in ascending order. It is a variant only if all are, because producers that use the latest
+/// version would go on writing the indexes of another text.
+pub(crate) fn latest_of<'a>(
+    versions: impl DoubleEndedIterator<Item = Entry<'a>>,
+) -> Option<Entry<'a>> {
+    let mut newest_first = versions.rev().peekable();
+    let newest = newest_first.peek().copied();
+
+    newest_first
+        .find(|entry| !entry.version.is_variant)
+        .or(newest)
 }
 
 /// The ids of a context. Each context counts its own ids.
@@ -367,6 +382,7 @@ impl State {
         let SchemaValue {
             id,
             is_deleted,
+            is_variant,
             content,
             unknown,
         } = value;
@@ -405,6 +421,7 @@ impl State {
             Version {
                 id,
                 is_deleted,
+                is_variant,
                 schema,
                 unknown,
                 offset,
@@ -482,6 +499,11 @@ impl State {
     ) -> impl DoubleEndedIterator<Item = Entry<'_>> + use<'_> {
         self.versions(subject)
             .filter(|entry| !entry.version.is_deleted)
+    }
+
+    /// The [latest](latest_of) of the live versions.
+    pub(crate) fn latest(&self, subject: &Subject) -> Option<Entry<'_>> {
+        latest_of(self.live_versions(subject))
     }
 
     pub(crate) fn version(&self, subject: &Subject, number: i32) -> Option<Entry<'_>> {

@@ -111,7 +111,7 @@ impl Candidate {
         if content.text.trim().is_empty() {
             // New metadata may come without its schema.
             let latest = if content.metadata.is_some() {
-                state.live_versions(subject).next_back()
+                state.latest(subject)
             } else {
                 None
             };
@@ -133,7 +133,7 @@ impl Candidate {
             .filter(|reference| reference.version == -1)
         {
             let target = Subject::within(subject.context(), &reference.subject);
-            let latest = state.live_versions(&target).next_back();
+            let latest = state.latest(&target);
             reference.version = latest.ok_or_else(|| missing_reference(&target, -1))?.number;
         }
 
@@ -307,6 +307,31 @@ impl Candidate {
         with_text(&self.reduced_text()?).or_else(with_other_entries)
     }
 
+    /// The live version of which this schema is a variant: both are the same Protobuf file, but only one of them
+    /// declares the entries of its maps, so that a nested message has another index.
+    pub(super) fn original<'a>(&self, state: &'a State, subject: &Subject) -> Option<Entry<'a>> {
+        let Schema::Protobuf(own) = &self.schema else {
+            return None;
+        };
+        if !own.declares_shifting_entry() && !own.has_ambiguous_index() {
+            return None;
+        }
+
+        let counts_differently = |entry: &Entry<'_>| match parse_stored(state, *entry) {
+            Ok(Schema::Protobuf(stored)) if own.declares_shifting_entry() => {
+                stored.has_ambiguous_index()
+            }
+            Ok(Schema::Protobuf(stored)) => stored.declares_shifting_entry(),
+            Ok(Schema::Avro(_) | Schema::Json(_)) | Err(_) => false,
+        };
+
+        let folded = self.parse(state, subject, &folded_text(&self.schema))?;
+        let text = folded.lookup_text();
+        self.with_text(state, subject, Filter::Live, LookupForm::Folded, &text)
+            .filter(|entry| !entry.version.is_variant)
+            .find(counts_differently)
+    }
+
     /// The reduced lookup text of a descriptor whose entries Confluent removes, because it normalizes the schema.
     fn folded_by_confluent(&self, state: &State, subject: &Subject) -> Option<String> {
         let folded = match &self.schema {
@@ -464,14 +489,25 @@ fn lookup_digest(state: &State, entry: Entry<'_>, form: LookupForm) -> Option<Di
 
 fn parse_in_form(state: &State, entry: Entry<'_>, form: LookupForm) -> Option<Schema> {
     let schema = parse_stored(state, entry).ok()?;
-    if form != LookupForm::Normalized {
-        return Some(schema);
-    }
+    let text = match form {
+        LookupForm::Whole | LookupForm::Reduced => return Some(schema),
+        LookupForm::Normalized => schema.normalized_text(),
+        LookupForm::Folded => folded_text(&schema),
+    };
 
     let content = &entry.version.schema.content;
-    let text = schema.normalized_text();
     Dependencies::of(state, entry.subject, content)
         .ok()?
         .parse(&content.type_name, &text, Strictness::Stored)
         .ok()
+}
+
+/// The text of [`LookupForm::Folded`].
+fn folded_text(schema: &Schema) -> String {
+    let folded = match schema {
+        Schema::Protobuf(model) => model.folded_text(),
+        Schema::Avro(_) | Schema::Json(_) => None,
+    };
+
+    folded.unwrap_or_else(|| schema.normalized_text())
 }

@@ -67,9 +67,7 @@ pub(super) fn test(
     version: Option<&str>,
 ) -> Decided {
     let against = match version {
-        Some(text) if reading::version_number(text)?.is_none() => {
-            state.live_versions(subject).next_back()
-        }
+        Some(text) if reading::version_number(text)?.is_none() => state.latest(subject),
         Some(text) => {
             let no_version = |_| Code::NoVersion.because(format!("Version {text} not found."));
             Some(reading::find(state, subject, text, Filter::Live).map_err(no_version)?)
@@ -105,11 +103,11 @@ pub(super) fn problems(
         return Ok(Vec::new());
     }
 
-    let count = if level.is_transitive { usize::MAX } else { 1 };
-    let older = against.map_or_else(
-        || state.live_versions(subject).rev().take(count).collect(),
-        |entry| vec![entry],
-    );
+    let older: Vec<Entry<'_>> = match against {
+        Some(entry) => vec![entry],
+        None if level.is_transitive => state.live_versions(subject).rev().collect(),
+        None => state.latest(subject).into_iter().collect(),
+    };
 
     let mut effort = Effort::default();
     let mut compared_bytes = 0;

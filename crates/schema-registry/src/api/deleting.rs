@@ -93,6 +93,7 @@ pub(super) fn version(
             let value = SchemaValue {
                 id: entry.version.id,
                 is_deleted: true,
+                is_variant: entry.version.is_variant,
                 content,
                 unknown,
             };

@@ -11,7 +11,7 @@ use super::{ApiRequest, Decided, settings};
 use crate::content::{Content, Reference};
 use crate::error::{ApiError, Code};
 use crate::parsing::{Dependencies, parse_stored};
-use crate::state::{Entry, State, Version, Versions};
+use crate::state::{Entry, State, Version, Versions, latest_of};
 use crate::subject::{DEFAULT_CONTEXT, Subject};
 
 /// The beginning of a `subjectPrefix` that covers all contexts.
@@ -69,10 +69,10 @@ pub(super) fn find<'a>(
     filter: Filter,
 ) -> Result<Entry<'a>, ApiError> {
     let number = version_number(text)?;
-    let latest = state
+    let included = state
         .versions(subject)
-        .rfind(|entry| filter.includes(entry.version));
-    let latest = latest.ok_or_else(|| no_subject(subject))?;
+        .filter(|entry| filter.includes(entry.version));
+    let latest = latest_of(included).ok_or_else(|| no_subject(subject))?;
     let Some(number) = number else {
         return Ok(latest);
     };
@@ -251,11 +251,14 @@ pub(super) fn schemas(state: &State, request: &ApiRequest) -> Decided {
     let filter = Filter::of(request)?;
     let is_latest_only = request.flag("latestOnly")?;
     let entries = selected(state, request).flat_map(|(subject, _)| {
-        let mut included = state
-            .versions(subject)
-            .filter(move |entry| filter.includes(entry.version));
-        let latest = included.next_back();
-        included.take_while(move |_| !is_latest_only).chain(latest)
+        let included = move || {
+            state
+                .versions(subject)
+                .filter(move |entry| filter.includes(entry.version))
+        };
+
+        let latest = latest_of(included()).map(|entry| entry.number);
+        included().filter(move |entry| !is_latest_only || Some(entry.number) == latest)
     });
 
     // Tools copy schemas from this list, and other references would give them other GUIDs.
@@ -384,10 +387,11 @@ pub(super) fn latest_with_metadata(
 
     find(state, subject, "latest", filter)?;
 
-    let found = state
+    let matching = state
         .versions(subject)
-        .rfind(|entry| filter.includes(entry.version) && has_all(entry));
-    Ok(formatted(state, request, found.ok_or_else(no_schema)?)?.into())
+        .filter(|entry| filter.includes(entry.version) && has_all(entry));
+    let found = latest_of(matching).ok_or_else(no_schema)?;
+    Ok(formatted(state, request, found)?.into())
 }
 
 /// The subject that the parameter `subject` means. Another registry may have made it an alias, also of a subject in a

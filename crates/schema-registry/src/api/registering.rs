@@ -2,13 +2,13 @@
 
 use dohle_schemas::Strictness;
 use dohle_security::Operation;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::candidate::{Candidate, is_empty};
 use super::modes::{self, Mode};
 use super::reading::{self, Filter, no_schema};
 use super::{Answer, ApiRequest, Decided, Decision, Right, compatibility, settings};
-use crate::content::{Content, Metadata, VERSION_PROPERTY};
+use crate::content::{Metadata, VERSION_PROPERTY};
 use crate::error::{ApiError, Code};
 use crate::parsing::Dependencies;
 use crate::records::SchemaValue;
@@ -110,19 +110,16 @@ fn add(state: &State, subject: &Subject, candidate: Candidate) -> Decided {
         );
     }
 
-    let problems = compatibility::problems(state, subject, &candidate.schema, None)?;
-    if !problems.is_empty() {
-        return Err(Code::Incompatible.because(format!(
-            "Schema being registered is incompatible with an earlier schema for subject \"{subject}\", details: [{}]",
-            problems.join(" ")
-        )));
+    // A variant changes nothing, even if its original is an old version. Its producer must go on.
+    let original = candidate.original(state, subject);
+    if original.is_none() {
+        check_compatible(state, subject, &candidate)?;
     }
 
-    let latest = state
-        .live_versions(subject)
-        .next_back()
+    let predecessor = original
+        .or_else(|| state.latest(subject))
         .map(|entry| &entry.version.schema.content);
-    if latest.is_some_and(|content| {
+    if predecessor.is_some_and(|content| {
         content
             .rule_set
             .as_deref()
@@ -134,9 +131,12 @@ fn add(state: &State, subject: &Subject, candidate: Candidate) -> Decided {
     }
 
     let mut content = candidate.content;
-    let metadata = content
-        .metadata
-        .or_else(|| Some(Box::new(inherited(latest?.metadata.as_deref()?, number))));
+    let metadata = content.metadata.or_else(|| {
+        Some(Box::new(inherited(
+            predecessor?.metadata.as_deref()?,
+            number,
+        )))
+    });
     content.metadata = metadata.filter(|metadata| **metadata != Metadata::default());
 
     let known = state
@@ -157,13 +157,25 @@ fn add(state: &State, subject: &Subject, candidate: Candidate) -> Decided {
             .ok_or_else(|| used_up("ids of this context"))?,
     };
 
-    Ok(stored(
-        subject,
-        number,
-        id,
-        content,
-        Right::Topic(Operation::Write, subject.topic()),
-    ))
+    let value = SchemaValue {
+        is_variant: original.is_some(),
+        ..SchemaValue::new(id, content)
+    };
+
+    let right = Right::Topic(Operation::Write, subject.topic());
+    Ok(stored(subject, number, value, right))
+}
+
+fn check_compatible(state: &State, subject: &Subject, new: &Candidate) -> Result<(), ApiError> {
+    let problems = compatibility::problems(state, subject, &new.schema, None)?;
+    if problems.is_empty() {
+        return Ok(());
+    }
+
+    Err(Code::Incompatible.because(format!(
+        "Schema being registered is incompatible with an earlier schema for subject \"{subject}\", details: [{}]",
+        problems.join(" ")
+    )))
 }
 
 /// The metadata that version `number` takes from its predecessor. Clients select a version by Confluent's property.
@@ -213,7 +225,8 @@ fn import(state: &State, subject: &Subject, candidate: Candidate, id: i32) -> De
     }
 
     // The choice of an id concerns all subjects.
-    Ok(stored(subject, number, id, content, Right::Cluster))
+    let value = SchemaValue::new(id, content);
+    Ok(stored(subject, number, value, Right::Cluster))
 }
 
 fn next_version(state: &State, subject: &Subject) -> Result<i32, ApiError> {
@@ -229,18 +242,11 @@ fn used_up(numbers: &str) -> ApiError {
     Code::NotPermitted.because(format!("The {numbers} are used up."))
 }
 
-fn stored(subject: &Subject, number: i32, id: i32, content: Content, right: Right) -> Decision {
-    let mut answer = Value::from(content.members());
-    answer["id"] = json!(id);
+fn stored(subject: &Subject, number: i32, value: SchemaValue, right: Right) -> Decision {
+    let mut answer = Value::from(value.content.members());
+    answer["id"] = json!(value.id);
     answer["version"] = json!(number);
-    answer["guid"] = json!(content.guid().to_string());
-
-    let value = SchemaValue {
-        id,
-        is_deleted: false,
-        content,
-        unknown: Map::new(),
-    };
+    answer["guid"] = json!(value.content.guid().to_string());
 
     Decision::changing(answer, right, vec![value.into_record(subject, number)])
 }

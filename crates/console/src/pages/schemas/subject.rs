@@ -86,7 +86,7 @@ fn setting(label: &str, value: Result<Option<String>, LookupError>) -> Markup {
     }
 }
 
-/// The table of versions. The latest version is the first row.
+/// The table of versions. The highest version is the first row.
 fn versions(request: &Request, ascending: &[i32]) -> Markup {
     let subject = request.name("subject");
     let listing = Listing::new(&request.current_url(), "");

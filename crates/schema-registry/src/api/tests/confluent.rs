@@ -104,6 +104,68 @@ fn a_consumer_counts_messages_as_their_producer_does() {
 }
 
 #[test]
+fn a_variant_does_not_become_the_latest_version() {
+    const REGISTER: &str = "POST /subjects/a/versions";
+
+    for (original, variant) in [
+        (protobuf(WITH_MAP), descriptor(WITH_MAP)),
+        (protobuf(WITH_MAP), protobuf(WITH_ENTRY)),
+        (descriptor(WITH_MAP), protobuf(WITH_MAP)),
+    ] {
+        let mut registry = Registry::default();
+        let mut described = original.clone();
+        described["metadata"] = json!({"properties": {"team": "x"}});
+        assert_eq!(version_of(&mut registry, REGISTER, &described), Some(1));
+        assert_eq!(version_of(&mut registry, REGISTER, &variant), Some(2));
+        registry.compact();
+
+        for line in [
+            "GET /subjects/a/versions/latest",
+            "GET /subjects/a/metadata?key=team&value=x",
+        ] {
+            assert_eq!(registry.call(line).unwrap()["version"], 1, "{line}");
+        }
+
+        let listed = registry.call("GET /schemas?latestOnly=true").unwrap();
+        assert_eq!(listed.as_array().unwrap().len(), 1);
+        assert_eq!(listed[0]["version"], 1);
+
+        registry.call("DELETE /subjects/a/versions/1").unwrap();
+        let latest = registry.call("GET /subjects/a/versions/latest").unwrap();
+        assert_eq!(latest["version"], 2);
+    }
+}
+
+#[test]
+fn the_producer_of_an_old_version_gets_its_variant_and_changes_nothing_else() {
+    const REGISTER: &str = "POST /subjects/a/versions";
+    let grown = format!("{WITH_MAP} message Added {{}}");
+    let mended = format!("{MAP_LAST} message Added {{}}");
+    let changed = WITH_MAP.replace("Paid {}", "Paid { bool b = 1; }");
+
+    let mut registry = Registry::default();
+    for (body, version, latest) in [
+        (protobuf(WITH_MAP), Some(1), 1),
+        (protobuf(&grown), Some(2), 2),
+        // Both lack a message of the latest version, but only the second is a change.
+        (descriptor(WITH_MAP), Some(3), 2),
+        (descriptor(&changed), None, 2),
+        (protobuf(&changed), None, 2),
+        (protobuf(&mended), Some(4), 4),
+        (descriptor(&grown), Some(5), 4),
+    ] {
+        assert_eq!(
+            version_of(&mut registry, REGISTER, &body),
+            version,
+            "{body}"
+        );
+
+        let found = registry.call("GET /subjects/a/versions/latest").unwrap();
+        assert_eq!(found["version"], latest, "{body}");
+    }
+}
+
+#[test]
 fn javascript_sends_the_entries_of_maps_and_does_not_count_them() {
     let registry = taken_over_with(WITH_ENTRY);
 
