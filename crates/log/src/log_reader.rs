@@ -13,7 +13,7 @@ use arc_swap::{ArcSwap, ArcSwapOption, Guard};
 use dohle_model::{LeaderEpoch, Offset};
 use dohle_protocol::record_batch::{BatchHeader, find_by_timestamp};
 use dohle_seams::DiskFile;
-use parking_lot::RwLock;
+use parking_lot::{RwLock, RwLockWriteGuard};
 
 pub use self::listing::{BatchQuery, ListedBatch};
 use crate::damage::{DamageKind, KnownDamage};
@@ -202,6 +202,8 @@ pub struct LogReader {
     pub(crate) damage: ArcSwapOption<KnownDamage>,
     /// See [`Self::damage_changes`].
     pub(crate) damage_changes: AtomicU32,
+    /// See [`Self::begin_renaming`].
+    pub(crate) renaming: RwLock<()>,
 }
 
 impl LogReader {
@@ -225,6 +227,7 @@ impl LogReader {
             remote: RemoteState::default(),
             damage: ArcSwapOption::empty(),
             damage_changes: AtomicU32::new(0),
+            renaming: RwLock::new(()),
         }
     }
 
@@ -358,7 +361,7 @@ impl LogReader {
             waiting,
         };
 
-        Self::unless_deleted(|| Ok(self.try_read(wanted)?.slice))
+        self.unless_deleted(waiting, || Ok(self.try_read(wanted)?.slice))
     }
 
     /// Like [`read`](Self::read), for a consumer with `read_committed`. Also returns the aborted transactions with
@@ -384,7 +387,7 @@ impl LogReader {
             waiting,
         };
 
-        Self::unless_deleted(|| {
+        self.unless_deleted(waiting, || {
             let LocatedRange {
                 slice,
                 segments,
@@ -434,15 +437,35 @@ impl LogReader {
         aborted_in(&segments[first..], range, Waiting::ForDisk)
     }
 
-    /// Runs `read`, and once more if a file is missing. Retention or compaction may delete a segment's files after
-    /// `read` has chosen it. A second `read` then finds the segment's successor, or returns the appropriate error.
-    fn unless_deleted<T>(read: impl Fn() -> Result<T, ReadError>) -> Result<T, ReadError> {
+    /// Announces that the folder of the segments is renamed, until the result is dropped. By then, the log has to
+    /// [continue in another one](crate::PartitionLog::continue_in), or the folder has to have its name again. Readers
+    /// that miss a file meanwhile wait for that, instead of taking it for damage.
+    pub fn begin_renaming(&self) -> RwLockWriteGuard<'_, ()> {
+        self.renaming.write()
+    }
+
+    /// Runs `read`, and once more if a file is missing. Retention, compaction or a move to another disk may take a
+    /// segment's files away after `read` has chosen it. A second `read` then finds the segment's successor, or returns
+    /// the appropriate error.
+    fn unless_deleted<T>(
+        &self,
+        waiting: Waiting,
+        read: impl Fn() -> Result<T, ReadError>,
+    ) -> Result<T, ReadError> {
         match read() {
-            Err(ReadError::Storage { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
-                read()
-            }
-            other => other,
+            Err(ReadError::Storage { source, .. }) if source.kind() == io::ErrorKind::NotFound => {}
+            other => return other,
         }
+
+        match waiting {
+            Waiting::ForDisk => drop(self.renaming.read()),
+            Waiting::Never if self.renaming.is_locked_exclusive() => {
+                return Err(ReadError::NotInMemory);
+            }
+            Waiting::Never => {}
+        }
+
+        read()
     }
 
     fn try_read(&self, wanted: ReadOptions) -> Result<LocatedRange, ReadError> {
@@ -633,7 +656,7 @@ impl LogReader {
         timestamp: i64,
         upper_bound: Offset,
     ) -> Result<Option<(Offset, i64, LeaderEpoch)>, ReadError> {
-        Self::unless_deleted(|| {
+        self.unless_deleted(Waiting::ForDisk, || {
             self.try_offset_for_timestamp(timestamp, self.log_start_offset(), upper_bound)
         })
     }
@@ -691,7 +714,7 @@ impl LogReader {
         &self,
         upper_bound: Offset,
     ) -> Result<Option<(Offset, i64, LeaderEpoch)>, ReadError> {
-        Self::unless_deleted(|| {
+        self.unless_deleted(Waiting::ForDisk, || {
             let segments = self.segments.load();
             let largest = segments
                 .iter()

@@ -114,7 +114,7 @@ impl LogReader {
         let end = Offset(offset.0.saturating_add(query.count));
         self.verify_download(offset..end, waiting)?;
 
-        Self::unless_deleted(|| {
+        self.unless_deleted(waiting, || {
             let LocatedRange {
                 slice,
                 segments,

@@ -9,6 +9,7 @@ use super::LogReader;
 use crate::damage::{KnownDamage, overlap};
 use crate::error::ReadError;
 use crate::segment::{Segment, SegmentScan};
+use crate::waiting::Waiting;
 
 impl LogReader {
     /// Verifies that the batches with these offsets are intact and in their places. Where there is a gap, the batches
@@ -20,7 +21,7 @@ impl LogReader {
     /// # Errors
     /// Returns [`ReadError::Damaged`] with the first offsets that fail, or the disk's error.
     pub fn verify_offsets(&self, ranges: &[Range<Offset>]) -> Result<(), ReadError> {
-        Self::unless_deleted(|| self.try_verify_offsets(ranges))
+        self.unless_deleted(Waiting::ForDisk, || self.try_verify_offsets(ranges))
     }
 
     fn try_verify_offsets(&self, ranges: &[Range<Offset>]) -> Result<(), ReadError> {

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use dohle_config::TopicConfig;
-use dohle_log::{AppendError, BatchQuery, LogCopy, OpenOptions, PartitionLog, Waiting};
+use dohle_log::{AppendError, BatchQuery, LogCopy, OpenOptions, PartitionLog, ReadError, Waiting};
 use dohle_model::{LeaderEpoch, Offset, ProducerId};
 use dohle_protocol::record_batch::{BatchBuilder, BatchHeader, records};
 use dohle_protocol::transactions::{TransactionCheck, TransactionMarker};
@@ -667,4 +667,37 @@ fn copy_knows_the_transactions_that_were_aborted_after_a_failed_attempt_to_compl
     disk.rename(Path::new(COPY), Path::new(FOLDER)).unwrap();
     log.continue_in(&mut copy, FOLDER.into());
     assert_eq!(committed(&log, 0, 600), before);
+}
+
+#[test]
+fn reader_that_misses_a_segment_during_a_move_waits_for_the_new_folder() {
+    let disk = disk(1);
+    let mut log = PartitionLog::open(options(&disk, config())).unwrap();
+    send(&mut log, 1, 0);
+    log.roll(NOW).unwrap();
+    flush(&mut log);
+    disk.create_directories(Path::new(COPY)).unwrap();
+
+    let source = log.copy_source(NOW);
+    let mut copy = LogCopy::new(&source, COPY.into());
+    copy.advance(&source, usize::MAX).unwrap();
+    copy.prepare(&source).unwrap();
+    assert!(log.complete_copy(&mut copy, 100_000, NOW).unwrap());
+    drop(source);
+
+    let reader = log.reader();
+    let read = |waiting| reader.read(Offset(0), 1000, Offset(1), true, waiting);
+
+    let renaming = reader.begin_renaming();
+    disk.rename(Path::new(FOLDER), Path::new("/logs/old"))
+        .unwrap();
+    assert!(matches!(read(Waiting::Never), Err(ReadError::NotInMemory)));
+
+    std::thread::scope(|scope| {
+        let waiting = scope.spawn(|| read(Waiting::ForDisk));
+        log.continue_in(&mut copy, COPY.into());
+        drop(renaming);
+
+        assert!(waiting.join().unwrap().unwrap().size_bytes > 0);
+    });
 }

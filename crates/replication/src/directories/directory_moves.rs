@@ -610,11 +610,13 @@ impl ReplicaManager {
             };
         }
 
+        let renaming = partition.reader().begin_renaming();
         let (old_folder, folder) = self
             .rename_folders(it, copy)
             .inspect_err(|_| it.end_switch(false))?;
         log.continue_in(copy, folder);
         partition.set_directory(target);
+        drop(renaming);
 
         // Only now, so that at any time one of the two directories has the partition in its checkpoints.
         it.end_switch(true);
