@@ -64,10 +64,12 @@ impl Segment {
     }
 
     /// Whether the index may have new entries that build on an unverified one. After a restart, they would vouch for
-    /// all batches before them.
+    /// all batches before them. Only a larger timestamp makes an entry.
     pub(crate) fn has_grown_unverified(&self) -> bool {
-        let claim = self.inner.read().unverified_time;
-        claim.is_some_and(|claim| self.size_bytes() > claim.size_bytes)
+        let inner = self.inner.read();
+        inner.unverified_time.is_some_and(|claim| {
+            self.size_bytes() > claim.size_bytes && inner.max_timestamp != claim.entry
+        })
     }
 
     /// The largest timestamp among the claimed one and those of the batches that it does not vouch for.

@@ -193,8 +193,9 @@ fn log_is_unchanged_by_a_restart_after_retention() {
 }
 
 const FIRST_TIME_INDEX: &str = "00000000000000000000.timeindex";
-/// The age of the records in the batches of the first segment. The newest batch is not the last one.
-const AGES_MS: [i64; 9] = [2000, 1900, 1800, 1700, 1600, 1500, 10, 1400, 1300];
+/// The age of the records in the batches of the first segment. The newest batch is not the last one. That one is
+/// the oldest, so that it does not show a start that the time index has lost entries.
+const AGES_MS: [i64; 9] = [2000, 1900, 1800, 1700, 1600, 1500, 10, 1400, 2100];
 
 /// A closed log whose first segment has [`AGES_MS`], and is sealed or active.
 fn closed_with_one_young_batch(is_sealed: bool) -> Arc<SimulatedDisk> {
@@ -270,6 +271,25 @@ fn later_entries_do_not_hide_that_a_time_index_has_lost_its_end() {
     append(&mut log, &Sent::at(&[NOW - 1100]), 0).unwrap();
     log.close().unwrap();
 
+    assert!(!expires_at(&mut reopen_with_retention(&disk), NOW));
+}
+
+/// The check reads all batches after the newest one, which is a whole segment if the timestamps do not rise.
+#[test]
+fn shutdown_leaves_the_check_of_a_time_index_without_new_entries_to_retention() {
+    let disk = closed_with_one_young_batch(false);
+    let index = disk
+        .open(&path(FIRST_TIME_INDEX), OpenMode::ReadWrite)
+        .unwrap();
+    index.set_size(index.size_bytes().unwrap() - 12).unwrap();
+    let shortened = disk.read_to_end(&path(FIRST_TIME_INDEX)).unwrap();
+
+    let mut log = reopen_with_retention(&disk);
+    append(&mut log, &Sent::at(&[NOW - 5000]), 0).unwrap();
+    log.close().unwrap();
+
+    let closed = disk.read_to_end(&path(FIRST_TIME_INDEX)).unwrap();
+    assert_eq!(closed, shortened);
     assert!(!expires_at(&mut reopen_with_retention(&disk), NOW));
 }
 
