@@ -276,9 +276,9 @@ fn operator_can_remove_the_only_log_start_offset() {
 }
 
 #[test]
-fn log_start_offset_that_damage_has_raised_is_taken_from_the_copy() {
+fn offset_that_damage_has_raised_is_taken_from_the_copy() {
     let disk = taken_over_from_kafka();
-    write_as_kafka(&disk, &[ORDERS_AT_60, "0\n1\norders 0 70\n"]);
+    write_as_kafka(&disk, &["0\n1\norders 0 70\n"; 2]);
     assert_eq!(offsets_of_orders(&disk), [60; 3]);
 
     // A copy that is lost is no evidence.

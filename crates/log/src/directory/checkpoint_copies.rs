@@ -32,7 +32,8 @@ pub(crate) fn copy_of(checkpoint: &Path) -> PathBuf {
 
 /// Lowers each offset from `checkpoint` to that in its copy. A log start offset that damage has raised would remove
 /// records from all replicas. A raised end of a compaction would let tombstones expire before the values that they
-/// delete. The copy is written first, so it is never the older one.
+/// delete, and a raised recovery point would look like lost records. The copy is written first, so it is never the
+/// older one.
 ///
 /// # Errors
 /// Returns the disk's error.

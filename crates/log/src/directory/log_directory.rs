@@ -362,7 +362,7 @@ impl LogDirectory {
             meta,
             clean_broker_epoch,
             last_used_ms,
-            recovery_points: read_or_reset(&recovery_points, "all batches are verified")?,
+            recovery_points: read_lower(&recovery_points, is_marked, "more batches are verified")?,
             log_start_offsets: read_lower(
                 &log_start_offsets,
                 is_marked,
