@@ -163,6 +163,38 @@ fn new_topic_is_never_left_without_acls_where_that_opens_it() {
 }
 
 #[test]
+fn grant_that_was_also_created_here_keeps_its_denials_when_the_source_removes_both() {
+    for (grant, denial, stays) in [
+        ("allow eve read topic a~", "deny eve read topic ab", true),
+        ("allow eve read topic ab", "deny * read topic a~", true),
+        ("allow * read topic a~", "deny eve read topic ab", true),
+        ("allow eve read group g~", "deny eve read group gh", true),
+        ("allow eve read topic a~", "deny bob read topic ab", false),
+        ("allow eve read topic a", "deny eve read topic ab", false),
+    ] {
+        let cluster = Cluster::new(&[]);
+        cluster.settle(&source(&["a", "ab"], &[grant, denial]));
+        cluster.assert_acls(&[grant, denial]);
+        cluster.create_own_acl(grant);
+
+        let findings = cluster.settle(&source(&["a", "ab"], &[]));
+        assert_eq!(findings.contains("also created here"), stays, "{findings}");
+        cluster.assert_acls(&[grant, denial][..=usize::from(stays)]);
+    }
+}
+
+#[test]
+fn denial_that_the_source_removes_alone_goes_although_its_grant_was_also_created_here() {
+    let grant = "allow eve read topic a~";
+    let cluster = Cluster::new(&[]);
+    cluster.settle(&source(&["ab"], &[grant, "deny eve read topic ab"]));
+    cluster.create_own_acl(grant);
+
+    cluster.settle(&source(&["ab"], &[grant]));
+    cluster.assert_acls(&[grant]);
+}
+
+#[test]
 fn part_that_an_operator_has_removed_does_not_return_within_the_whole() {
     let cluster = Cluster::new(&[]);
     let source = source(&["one", "other"], &["allow eve read topic o~"]);
