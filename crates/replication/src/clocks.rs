@@ -414,14 +414,16 @@ impl Partition {
     }
 
     /// The latest time by which another broker may let records expire, in milliseconds since 1970. `None` if
-    /// [`Self::expiry_time_ms`] is.
+    /// [`Self::expiry_time_ms`] is. It is ahead by at most half the retention, or even new records would have expired.
     pub(crate) fn latest_expiry_time_ms(&self) -> Option<i64> {
         let majority_ms = self
             .directory()
             .shared
             .clocks
             .corrected(self.expiry_time_ms()?);
-        Some(majority_ms.saturating_add(SKEW_MAX_MS))
+        let skew_ms = (self.config().retention_ms / 2).clamp(0, SKEW_MAX_MS);
+
+        Some(majority_ms.saturating_add(skew_ms))
     }
 }
 

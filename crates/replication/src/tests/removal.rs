@@ -15,7 +15,10 @@ use dohle_seams::{Disk, OffloadExt};
 use super::fetching::{LEADER, config, fetchers, next, response};
 use super::leadership::{copied, follow};
 use super::manager::{Metadata, folders_in, new_world, remove, start, topic};
-use super::{Fixture, append, end, fetched, fixture, lead};
+use super::{
+    AppendCompletion, BatchBuilder, Compression, Fixture, TransactionCheck, ValidatedBatch, append,
+    end, fetched, fixture, lead,
+};
 use crate::following::{FetchedRecords, FollowedLeader, LeaderBounds};
 use crate::leading::append_queue::RequiredAcks;
 use crate::removal::{Removal, RemovalError};
@@ -375,6 +378,35 @@ async fn follower_deletes_the_segments_before_the_start_of_its_leader_at_once() 
         );
         assert_eq!(fixture.directory.set_aside_bytes(), 0);
     }
+}
+
+/// Otherwise, each DeleteRecords would cost the follower a new segment.
+#[tokio::test(start_paused = true)]
+async fn follower_keeps_an_active_segment_with_new_records_under_a_short_retention() {
+    let fixture = fixture(TopicConfig {
+        retention_ms: 60_000,
+        ..TopicConfig::default()
+    });
+    let partition = &fixture.partition;
+    lead(partition, &[1, 2], &[1, 2], 1);
+
+    let mut builder = BatchBuilder::new(Compression::None);
+    builder.record(partition.environment.clock.now_ms(), None, None, &[]);
+    let batch = ValidatedBatch::own(builder.build(), TransactionCheck::Nothing).unwrap();
+    let completion = AppendCompletion::new(1);
+    partition.enqueue_append(batch, RequiredAcks::Leader, &completion, 0, None);
+    partition.drain_appends();
+
+    follow(partition, 2);
+    for start in [0, 1] {
+        partition
+            .append_as_follower(&no_records(2, 1, start..1))
+            .unwrap();
+    }
+    fixture.directory.pools().upkeep.run(|| ()).await;
+
+    assert_eq!(partition.reader().log_start_offset(), Offset(1));
+    assert_eq!(partition.reader().first_base_offset(), Offset(0));
 }
 
 /// If it began again at the leader's start, it would be in the ISR without the committed records.
