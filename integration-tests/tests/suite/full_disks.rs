@@ -167,6 +167,17 @@ fn produce_through_a_full_disk(disk: &SmallDisk, family: &Family) -> Result<()> 
     ensure!(!observer.records(TOPIC)?.is_empty(), "consumers read");
     ensure!(end(&observer)? == refused, "records were accepted");
 
+    // The reserve is free again, but producers need one and a half times as much.
+    let others = File::options().write(true).open(disk.path("others"))?;
+    others.set_len(others.metadata()?.len() + disk.free_bytes()? - 8_000_000)?;
+    drop(others);
+
+    let status = Command::new(binary()?)
+        .args(["status", "--json", "--bootstrap-server", &bootstrap])
+        .output()?;
+    let report = String::from_utf8_lossy(&status.stdout);
+    ensure!(report.contains("disk-almost-full"), "{report}");
+
     disk.fill("more", 0)?;
     nodes[1].kill();
     nodes.start(1)?;

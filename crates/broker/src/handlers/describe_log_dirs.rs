@@ -74,6 +74,7 @@ fn result(
     match directory.content {
         Ok(DirectoryContent {
             space,
+            is_almost_full,
             disposable_bytes,
             replicas,
         }) => DescribeLogDirsResult {
@@ -93,6 +94,7 @@ fn result(
             } else {
                 0
             },
+            is_almost_full: wants_room && is_almost_full,
         },
         Err(reason) => {
             tracing::warn!(directory = log_dir, %reason, "cannot describe an offline log directory");

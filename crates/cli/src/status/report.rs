@@ -436,6 +436,7 @@ pub(super) mod tests {
 
     fn log_dir(path: &str, usable_bytes: u64) -> LogDirDescription {
         let total_bytes = Some(100_000_000_000);
+        let is_almost_full = usable_bytes < 2 << 30;
         let usable_bytes = Some(usable_bytes);
         let replicas = vec![ReplicaInfo {
             size_bytes: 1_234_567,
@@ -446,7 +447,7 @@ pub(super) mod tests {
             path: path.to_owned(),
             total_bytes,
             usable_bytes,
-            reserve_bytes: 2 << 30,
+            is_almost_full,
             replicas,
             ..Default::default()
         }

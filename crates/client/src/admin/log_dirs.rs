@@ -38,9 +38,9 @@ pub struct LogDirDescription {
     pub total_bytes: Option<u64>,
     /// The free space on the directory's volume. Brokers before Kafka 3.3 do not report it.
     pub usable_bytes: Option<u64>,
-    /// The free space below which a broker of Dohle refuses records. It is the default for a broker that does not
-    /// report it.
-    pub reserve_bytes: u64,
+    /// Whether a broker of Dohle refuses records for lack of space. For a broker that does not report that, it is
+    /// whether less than the default reserve is free.
+    pub is_almost_full: bool,
     /// Whether the directory gets no new replicas. Brokers before Kafka 4.3 have no cordons.
     pub is_cordoned: bool,
     /// The replicas in the directory, in the broker's order.
@@ -286,13 +286,16 @@ fn description(described: DescribeLogDirsResult) -> LogDirDescription {
         })
     });
 
+    let usable_bytes = u64::try_from(described.usable_bytes).ok();
+    let lacks_reserve = usable_bytes.is_some_and(|free| free < reserve_bytes_of(&described));
+
     LogDirDescription {
-        reserve_bytes: reserve_bytes_of(&described),
+        is_almost_full: described.is_almost_full || lacks_reserve,
         replicas: replicas.collect(),
         path: described.log_dir,
         is_cordoned: described.is_cordoned,
         error: ClientError::check(described.error_code, None).err(),
         total_bytes: described.total_bytes.try_into().ok(),
-        usable_bytes: described.usable_bytes.try_into().ok(),
+        usable_bytes,
     }
 }

@@ -182,7 +182,7 @@ fn disk_use(directory: &LogDirDescription) -> Markup {
         return ui::badge(Tone::Bad, "Failed");
     }
 
-    let tone = if directory.is_almost_full() {
+    let tone = if directory.is_almost_full {
         Tone::Bad
     } else {
         Tone::Info

@@ -32,6 +32,8 @@ pub struct DirectoryDescription {
 pub struct DirectoryContent {
     /// The size and free space of the directory's file system.
     pub space: DirectorySpace,
+    /// Whether records of producers are refused. That lasts until more than the reserve is free again.
+    pub is_almost_full: bool,
     /// The size of what the directory has set aside, and gives up for a move.
     pub disposable_bytes: u64,
     /// The replicas, ordered by topic and partition.
@@ -162,6 +164,7 @@ impl ReplicaManager {
 
         Ok(DirectoryContent {
             space: space?,
+            is_almost_full: directory.is_almost_full(),
             disposable_bytes: directory.read_disposable_bytes(),
             replicas,
         })

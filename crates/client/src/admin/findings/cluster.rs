@@ -12,7 +12,7 @@ use super::{AffectedPartitions, Finding, NAMED_MAX};
 use crate::admin::dead_letters::JOURNAL_SUFFIX;
 use crate::admin::{
     BlockingCause, BrokerCondition, BrokerDown, BrokerState, ClusterHealth, HangingTransactions,
-    HiddenPart, Liveness, LogDirDescription, PartitionHealth, QuorumInfo,
+    HiddenPart, Liveness, PartitionHealth, QuorumInfo,
 };
 use crate::cluster::Node;
 
@@ -85,15 +85,6 @@ impl QuorumInfo {
         });
 
         controllers.collect()
-    }
-}
-
-impl LogDirDescription {
-    /// Whether less than the reserve is free, so that a broker of Dohle refuses records.
-    #[must_use]
-    pub fn is_almost_full(&self) -> bool {
-        self.usable_bytes
-            .is_some_and(|free| free < self.reserve_bytes)
     }
 }
 
@@ -447,7 +438,7 @@ impl ClusterHealth {
             let full = state
                 .log_dirs
                 .iter()
-                .filter(|directory| directory.is_almost_full());
+                .filter(|directory| directory.is_almost_full);
             findings.extend(full.map(|it| Finding::DiskAlmostFull {
                 broker,
                 path: it.path.clone(),

@@ -248,7 +248,7 @@ fn disk(directory: &LogDirDescription) -> Markup {
     };
 
     let used = total.saturating_sub(free);
-    let tone = if directory.is_almost_full() {
+    let tone = if directory.is_almost_full {
         Tone::Bad
     } else {
         Tone::Info
