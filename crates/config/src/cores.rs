@@ -9,9 +9,9 @@ use crate::settings::Settings;
 const CORES: &str = "cpu.cores";
 pub(crate) const REPLICA_FETCHERS: &str = "num.replica.fetchers";
 /// No limit of the memory or of threads lowers the number of workers below this.
-const WORKERS_WITHIN_ANY_LIMIT: usize = 8;
+pub const WORKERS_WITHIN_ANY_LIMIT: usize = 8;
 /// A worker takes two threads. The others are left for the pools, which grow while a disk is slow.
-const THREADS_FOR_A_WORKER: usize = 16;
+pub const THREADS_FOR_A_WORKER: usize = 16;
 /// A fetcher receives, checks and writes in turn, about 1 GB/s. Fewer cores cannot serve more than that from each of
 /// their leaders, and each further fetcher costs requests.
 const CORES_FOR_A_FETCHER: usize = 8;
