@@ -230,10 +230,15 @@ pub(crate) async fn run<C: Coordinator>(
             }
             Err(error) => {
                 status.set(ShardStatus::FAILED);
-                tracing::error!(%topic, partition = led.partition, %error, "failed to load coordinator partition");
 
-                let still_leads = options.logs.high_watermark(led).is_some();
-                if !still_leads || !matches!(error, LoadError::Log(_)) {
+                // Leaders may change during a load, for example while a whole cluster shuts down.
+                if options.logs.high_watermark(led).is_none() {
+                    tracing::info!(%topic, partition = led.partition, %error, "stopped loading coordinator partition");
+                    return;
+                }
+
+                tracing::error!(%topic, partition = led.partition, %error, "failed to load coordinator partition");
+                if !matches!(error, LoadError::Log(_)) {
                     return;
                 }
             }
