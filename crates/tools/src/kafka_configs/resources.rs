@@ -58,7 +58,8 @@ pub(super) async fn alter(
 
         // Dohle lists neither the former names of its modules nor those that have not logged yet, so it judges such
         // names itself.
-        let is_unknown = |name: &&String| !known.contains(*name) && !name.contains("::");
+        let is_module = |name: &str| name.contains("::") || name.starts_with("dohle_");
+        let is_unknown = |name: &&String| !known.contains(*name) && !is_module(name);
         let unknown: Vec<_> = changes
             .iter()
             .map(|(name, _)| name)
