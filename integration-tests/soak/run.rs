@@ -64,6 +64,7 @@ impl Run {
             Ok((observer.brokers()? == NODES.len()).then_some(()))
         })?;
         observer.await_tiering()?;
+        churn::fill_controller_buffers(&cluster)?;
         topics::create(&observer)?;
 
         let mirror = mirror::start(&cluster)?;
