@@ -68,8 +68,8 @@ pub struct PartitionLog {
     /// The offset of the newest producer snapshot if it is known to be valid, otherwise [`NO_SNAPSHOT`].
     pub(crate) snapshot_offset: Offset,
     rolled: bool,
-    /// Whether a [`Writeback`](crate::Writeback) is due.
-    pub(crate) has_finished_chunk: bool,
+    /// The number of chunks for which a [`Writeback`](crate::Writeback) is due.
+    pub(crate) finished_chunks: u8,
     /// Whether `damage-checkpoint` has what the reader knows.
     pub(crate) is_damage_saved: bool,
     /// Whether a flush has succeeded since the log was opened.
@@ -151,7 +151,7 @@ impl PartitionLog {
                 NO_SNAPSHOT
             },
             rolled: false,
-            has_finished_chunk: false,
+            finished_chunks: 0,
             has_flushed: false,
             is_damage_saved: !loaded.has_new_damage,
             truncations: 0,

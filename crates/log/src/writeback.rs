@@ -4,7 +4,6 @@
 //! Appends are slow meanwhile. Writeback makes nothing durable, so it moves no recovery point.
 
 use std::io;
-use std::num::NonZeroU64;
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 
@@ -22,41 +21,54 @@ const CHUNK_BYTES: u64 = 1 << 20;
 pub struct Writeback {
     /// Work that waits for a slow disk keeps no file open.
     file: Weak<dyn DiskFile>,
-    end: NonZeroU64,
+    positions: Range<u64>,
 }
 
 impl Writeback {
-    /// Starts writing the chunks that are still dirty, unless the file has been closed. Blocks while the disk is busy.
+    /// Writes the chunks, unless the file has been closed. Blocks.
     ///
     /// # Errors
     /// Returns the disk's error. As after a failed flush, the log directory must be taken offline.
     pub fn run(self) -> io::Result<()> {
-        match self.file.upgrade() {
-            Some(file) => file.start_writeback(self.end).map_err(lost),
-            None => Ok(()),
+        let Some(file) = self.file.upgrade() else {
+            return Ok(());
+        };
+
+        // One chunk at a time: a throttled disk queues without a limit, and all syncs would wait behind that backlog.
+        let Range { mut start, end } = self.positions;
+        while start < end {
+            file.write_back(start..start + CHUNK_BYTES).map_err(lost)?;
+            start += CHUNK_BYTES;
         }
+
+        Ok(())
     }
 }
 
 impl PartitionLog {
     /// Notes that these bytes of the active segment have been written.
     pub(crate) fn note_written(&mut self, positions: Range<u64>) {
-        self.has_finished_chunk |= positions.start / CHUNK_BYTES < positions.end / CHUNK_BYTES;
+        let finished = positions.end / CHUNK_BYTES - positions.start / CHUNK_BYTES;
+        let finished = u8::try_from(finished).unwrap_or(u8::MAX);
+        self.finished_chunks = self.finished_chunks.saturating_add(finished);
     }
 
     /// Returns the writeback of the active segment, if an append has finished a chunk since the last call.
     pub fn take_writeback(&mut self) -> Option<Writeback> {
-        if !std::mem::take(&mut self.has_finished_chunk) {
+        let finished = std::mem::take(&mut self.finished_chunks);
+        if finished == 0 {
             return None;
         }
 
         let segment = self.active();
-        let end = NonZeroU64::new(segment.size_bytes() / CHUNK_BYTES * CHUNK_BYTES)?;
+        let end = segment.size_bytes() / CHUNK_BYTES * CHUNK_BYTES;
+        // Some of them may be in the previous segment, which is flushed after its roll.
+        let start = end.saturating_sub(u64::from(finished) * CHUNK_BYTES);
         let file = segment.appended_file()?;
 
         Some(Writeback {
             file: Arc::downgrade(&file),
-            end,
+            positions: start..end,
         })
     }
 }

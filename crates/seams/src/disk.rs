@@ -5,7 +5,7 @@
 
 use std::fmt::Debug;
 use std::io;
-use std::num::NonZeroU64;
+use std::ops::Range;
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -134,13 +134,12 @@ pub trait DiskFile: Send + Sync + Debug {
     /// Returns the disk's error. The state of all unsynced data is then unknown.
     fn sync(&self) -> io::Result<()>;
 
-    /// Starts writing the unsynced data before byte `end` to the disk, if the system can. This makes nothing durable.
-    /// It blocks while the disk's queue is full, but does not wait for the writes. If one of them fails, the next
-    /// [`Self::sync`] reports that.
+    /// Writes the unsynced data at these positions to the disk, if the system can, and waits for that. This makes
+    /// nothing durable. If a write fails, the next [`Self::sync`] reports that, too.
     ///
     /// # Errors
     /// Returns the disk's error. As after a failed sync, the state of all unsynced data is then unknown.
-    fn start_writeback(&self, _end: NonZeroU64) -> io::Result<()> {
+    fn write_back(&self, _positions: Range<u64>) -> io::Result<()> {
         Ok(())
     }
 

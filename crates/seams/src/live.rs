@@ -9,7 +9,7 @@ mod thread_pool;
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, IoSlice};
-use std::num::NonZeroU64;
+use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
@@ -156,8 +156,8 @@ impl DiskFile for LiveFile {
         self.0.sync_data()
     }
 
-    fn start_writeback(&self, end: NonZeroU64) -> io::Result<()> {
-        os::start_writeback(&self.0, end)
+    fn write_back(&self, positions: Range<u64>) -> io::Result<()> {
+        os::write_back(&self.0, positions)
     }
 
     fn size_bytes(&self) -> io::Result<u64> {

@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::io::{self, IoSlice};
-use std::num::NonZeroU64;
+use std::ops::Range;
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -186,8 +186,8 @@ impl DiskFile for NamedFile {
         named(&self.path, self.file.sync())
     }
 
-    fn start_writeback(&self, end: NonZeroU64) -> io::Result<()> {
-        named(&self.path, self.file.start_writeback(end))
+    fn write_back(&self, positions: Range<u64>) -> io::Result<()> {
+        named(&self.path, self.file.write_back(positions))
     }
 
     fn size_bytes(&self) -> io::Result<u64> {

@@ -8,7 +8,7 @@ mod portable;
 
 use std::fs::File;
 use std::io::{self, IoSlice};
-use std::num::NonZeroU64;
+use std::ops::Range;
 use std::os::fd::BorrowedFd;
 use std::sync::LazyLock;
 
@@ -60,10 +60,10 @@ pub(crate) fn reserve(file: &File, position: u64, size_bytes: u64) -> io::Result
     of_this_system!(reserve(file, position, size_bytes))
 }
 
-/// Starts writing the dirty pages before `end` to the disk. The fallback leaves that to the system: POSIX only has a
+/// Writes the dirty pages at these positions to the disk. The fallback leaves that to the system: POSIX only has a
 /// sync, which is expensive, and would take the error that the next sync has to report.
-pub(crate) fn start_writeback(file: &File, end: NonZeroU64) -> io::Result<()> {
-    of_this_system!(start_writeback(file, end))
+pub(crate) fn write_back(file: &File, positions: Range<u64>) -> io::Result<()> {
+    of_this_system!(write_back(file, positions))
 }
 
 /// Advises the system to read a region ahead.

@@ -6,7 +6,7 @@
 
 use std::cell::Cell;
 use std::io::{self, IoSlice};
-use std::num::NonZeroU64;
+use std::ops::Range;
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -149,9 +149,9 @@ impl DiskFile for PacedFile {
         self.file.sync()
     }
 
-    fn start_writeback(&self, end: NonZeroU64) -> io::Result<()> {
+    fn write_back(&self, positions: Range<u64>) -> io::Result<()> {
         self.pace.operate()?;
-        self.file.start_writeback(end)
+        self.file.write_back(positions)
     }
 
     fn size_bytes(&self) -> io::Result<u64> {

@@ -17,7 +17,7 @@ use crate::replica_manager::ReplicaManager;
 const THREADS_MAX: usize = 16;
 /// No request waits for deletions, and a disk that deletes large files has less time for others.
 const DELETION_THREADS_MAX: usize = 2;
-/// A writeback only hands pages to the disk, so one thread keeps that busy.
+/// A sync has to wait behind the chunk that each thread has in flight. If one is too slow, the kernel writes the rest.
 const WRITEBACK_THREADS_MAX: usize = 1;
 /// Uploads mostly wait for the network.
 const TIERING_THREADS_MAX: usize = 4;
@@ -33,7 +33,7 @@ pub struct DirectoryPools {
     pub appends: Arc<dyn Offload>,
     /// Makes appended records durable, for producers and leaders that wait for this.
     pub flushes: Arc<dyn Offload>,
-    /// Starts the writeback of appended records. Nobody waits for this.
+    /// Runs the writeback of appended records. Nobody waits for this.
     pub writebacks: Arc<dyn Offload>,
     /// Loads records for consumers. They may ask for any amount of old ones.
     pub fetches: Arc<dyn Offload>,

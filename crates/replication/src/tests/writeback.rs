@@ -48,6 +48,19 @@ async fn only_finished_chunks_are_written_back_and_they_do_not_count_as_flushed(
 }
 
 #[tokio::test(start_paused = true)]
+async fn large_append_is_written_back_one_chunk_at_a_time() {
+    let fixture = fixture(TopicConfig {
+        max_message_bytes: 4 << 20,
+        ..TopicConfig::default()
+    });
+    append(&fixture.partition, &"x".repeat(3 << 20), RequiredAcks::All)
+        .await
+        .unwrap();
+
+    assert_eq!(writebacks(&fixture).await, [MIB, 2 * MIB, 3 * MIB]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn new_segment_has_chunks_of_its_own() {
     let fixture = fixture(TopicConfig {
         segment_bytes: 3 << 20,

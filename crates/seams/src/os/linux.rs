@@ -8,6 +8,7 @@ use std::ffi::{c_int, c_uint};
 use std::fs::File;
 use std::io::{self, IoSlice, IoSliceMut};
 use std::num::NonZeroU64;
+use std::ops::Range;
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::os::unix::fs::FileExt;
 
@@ -17,8 +18,8 @@ use rustix::net::{SendAncillaryBuffer, SendFlags};
 use rustix::process::Signal;
 use rustix::rand::GetRandomFlags;
 
-/// Starts the writes. Only the flags that wait for them would mark an error of the file as reported.
 const SYNC_FILE_RANGE_WRITE: c_uint = 2;
+const SYNC_FILE_RANGE_WAIT_AFTER: c_uint = 4;
 
 // SAFETY: The signature is that of `fcntl.h`. The function takes no pointer, and changes neither the content of a file
 // nor a descriptor. rustix has no call for it.
@@ -76,9 +77,16 @@ pub(super) fn reserve(file: &File, position: u64, size_bytes: u64) -> io::Result
     }
 }
 
-pub(super) fn start_writeback(file: &File, end: NonZeroU64) -> io::Result<()> {
-    let size_bytes = i64::try_from(end.get()).map_err(io::Error::other)?;
-    if sync_file_range(file.as_raw_fd(), 0, size_bytes, SYNC_FILE_RANGE_WRITE) == 0 {
+pub(super) fn write_back(file: &File, positions: Range<u64>) -> io::Result<()> {
+    // Linux reports an error once to each opening of a file, so a wait with `file` would take it from the next sync.
+    let Ok(reopened) = File::open(format!("/proc/self/fd/{}", file.as_raw_fd())) else {
+        return Ok(());
+    };
+
+    let start = i64::try_from(positions.start).map_err(io::Error::other)?;
+    let end = i64::try_from(positions.end).map_err(io::Error::other)?;
+    let flags = SYNC_FILE_RANGE_WRITE | SYNC_FILE_RANGE_WAIT_AFTER;
+    if sync_file_range(reopened.as_raw_fd(), start, end - start, flags) == 0 {
         return Ok(());
     }
 

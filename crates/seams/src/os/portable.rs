@@ -6,7 +6,7 @@
 
 use std::fs::File;
 use std::io::{self, IoSlice, Read};
-use std::num::NonZeroU64;
+use std::ops::Range;
 use std::os::fd::BorrowedFd;
 use std::os::unix::fs::FileExt;
 use std::sync::OnceLock;
@@ -40,7 +40,7 @@ pub(super) fn reserve(_: &File, _: u64, _: u64) -> io::Result<()> {
     Ok(())
 }
 
-pub(super) fn start_writeback(_: &File, _: NonZeroU64) -> io::Result<()> {
+pub(super) fn write_back(_: &File, _: Range<u64>) -> io::Result<()> {
     Ok(())
 }
 

@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::io::{self, IoSlice};
-use std::num::NonZeroU64;
 use std::ops::Bound;
+use std::ops::Range;
 use std::os::fd::BorrowedFd;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
@@ -74,7 +74,7 @@ struct Inode {
     durable: Content,
     /// The changes since then, in order.
     changes: Vec<Change>,
-    /// The end of each writeback that was started, in order.
+    /// The end of each writeback, in order.
     writebacks: Vec<u64>,
     /// Whether the file is not in the page cache. Reset by the next read.
     is_cold: bool,
@@ -302,7 +302,7 @@ impl SimulatedDisk {
         Arc::strong_count(&self.state.lock().open_files) - 1
     }
 
-    /// Returns the end of each writeback that was started for a file, in order.
+    /// Returns the end of each writeback of a file, in order.
     ///
     /// # Panics
     /// If the file does not exist.
@@ -459,10 +459,10 @@ impl DiskFile for SimulatedFile {
         Ok(())
     }
 
-    fn start_writeback(&self, end: NonZeroU64) -> io::Result<()> {
+    fn write_back(&self, positions: Range<u64>) -> io::Result<()> {
         self.alive()?;
         self.state.lock().change()?;
-        self.inode.lock().writebacks.push(end.get());
+        self.inode.lock().writebacks.push(positions.end);
         Ok(())
     }
 
