@@ -34,7 +34,8 @@ pub enum RegistrationError {
     },
     /// Registration did not succeed within `initial.broker.registration.timeout.ms`.
     #[error(
-        "broker {broker} could not be registered within initial.broker.registration.timeout.ms: {last}"
+        "broker {broker} could not be registered within initial.broker.registration.timeout.ms: {last}. Check that the \
+         controllers run, and that all nodes were formatted with the same cluster id"
     )]
     TimedOut {
         /// The broker.

@@ -39,8 +39,8 @@ impl ExpectedNode {
                 cluster_id,
                 node_id,
             } => format!(
-                "the address leads to another node than node {node_id} of cluster {cluster_id}; check the lookup of its name, and \
-                 advertised.listeners"
+                "the address leads to another node than node {node_id} of cluster {cluster_id}; check the lookup of its name, \
+                 advertised.listeners, and that both nodes were formatted with the same cluster id"
             ),
         }
     }
