@@ -72,7 +72,7 @@ pub enum TieringError {
     /// The key of the token, which this cluster has written.
     #[error(
         "{0} is missing, so this is another bucket than the cluster's: correct the rsm.config settings. If the object \
-         was deleted, or you want this bucket instead, run `dohle recover claim-bucket`"
+         was deleted, or no topic is tiered yet, run `dohle recover claim-bucket`"
     )]
     MissingToken(String),
     /// A broker, and the key of the object that it should have written.
