@@ -307,29 +307,33 @@ impl Candidate {
         with_text(&self.reduced_text()?).or_else(with_other_entries)
     }
 
-    /// The live version of which this schema is a variant: both are the same Protobuf file, but only one of them
-    /// declares the entries of its maps, so that a nested message has another index.
+    /// The live version of which this schema is a variant: the same Protobuf file, with other indexes of its nested
+    /// messages. Moving a message of the latest version makes no variant, because that is how a file is mended.
     pub(super) fn original<'a>(&self, state: &'a State, subject: &Subject) -> Option<Entry<'a>> {
         let Schema::Protobuf(own) = &self.schema else {
             return None;
         };
-        if !own.declares_shifting_entry() && !own.has_ambiguous_index() {
-            return None;
-        }
-
-        let counts_differently = |entry: &Entry<'_>| match parse_stored(state, *entry) {
-            Ok(Schema::Protobuf(stored)) if own.declares_shifting_entry() => {
-                stored.has_ambiguous_index()
-            }
-            Ok(Schema::Protobuf(stored)) => stored.declares_shifting_entry(),
-            Ok(Schema::Avro(_) | Schema::Json(_)) | Err(_) => false,
-        };
 
         let folded = self.parse(state, subject, &folded_text(&self.schema))?;
         let text = folded.lookup_text();
-        self.with_text(state, subject, Filter::Live, LookupForm::Folded, &text)
-            .filter(|entry| !entry.version.is_variant)
-            .find(counts_differently)
+        let newest = self
+            .with_text(state, subject, Filter::Live, LookupForm::Folded, &text)
+            .find(|entry| !entry.version.is_variant)?;
+        let Schema::Protobuf(stored) = parse_stored(state, newest).ok()? else {
+            return None;
+        };
+
+        let is_latest = state.latest(subject)?.number == newest.number;
+        let is_variant = match (
+            own.declares_shifting_entry(),
+            stored.declares_shifting_entry(),
+        ) {
+            (true, false) => true,
+            (false, true) if own.has_ambiguous_index() => true,
+            _ => !is_latest && !own.has_indexes_of(&stored),
+        };
+
+        is_variant.then_some(newest)
     }
 
     /// The reduced lookup text of a descriptor whose entries Confluent removes, because it normalizes the schema.

@@ -103,11 +103,15 @@ pub(super) fn problems(
         return Ok(Vec::new());
     }
 
-    let older: Vec<Entry<'_>> = match against {
-        Some(entry) => vec![entry],
-        None if level.is_transitive => state.live_versions(subject).rev().collect(),
-        None => state.latest(subject).into_iter().collect(),
-    };
+    // A variant says nothing that its original does not, and must not stand in for one that is deleted.
+    let originals = state
+        .live_versions(subject)
+        .filter(|entry| !entry.version.is_variant);
+    let count = if level.is_transitive { usize::MAX } else { 1 };
+    let older = against.map_or_else(
+        || originals.rev().take(count).collect(),
+        |entry| vec![entry],
+    );
 
     let mut effort = Effort::default();
     let mut compared_bytes = 0;

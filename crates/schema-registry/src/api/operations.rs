@@ -8,7 +8,7 @@ use super::{ApiRequest, Decided, Decision, Right};
 use crate::content::{Content, StoredSchema};
 use crate::error::Code;
 use crate::records::Key;
-use crate::state::State;
+use crate::state::{State, Version};
 use crate::subject::Subject;
 
 pub(super) fn status(state: &State, request: &ApiRequest) -> Value {
@@ -19,21 +19,23 @@ pub(super) fn status(state: &State, request: &ApiRequest) -> Value {
         "first_skipped_offset": state.first_skipped_offset(),
         "needs_next_id": state.has_forgotten_ids(),
         "ambiguous_ids": Vec::from_iter(state.ambiguous_ids().iter().map(|(context, id)| json!({"context": context, "id": id}))),
-        "ambiguous_indexes": ambiguous_indexes(state),
+        "ambiguous_indexes": versions_with(state, |version| has_ambiguous_index(&version.schema)),
+        "variants": versions_with(state, |version| version.is_variant && !version.is_deleted),
     })
 }
 
-/// The versions in which clients disagree on the index of a message.
-fn ambiguous_indexes(state: &State) -> Value {
+/// The versions of all subjects that have a property.
+fn versions_with(state: &State, has_property: impl Fn(&Version) -> bool) -> Value {
     let subjects = state.subjects_from(&Subject::global());
     let entries = subjects.flat_map(|(subject, _)| state.versions(subject));
 
     entries
-        .filter(|entry| has_ambiguous_index(&entry.version.schema))
+        .filter(|entry| has_property(entry.version))
         .map(|entry| json!({"subject": entry.subject.as_str(), "version": entry.number, "id": entry.version.id}))
         .collect()
 }
 
+/// Whether clients disagree on the index of a message.
 fn has_ambiguous_index(schema: &StoredSchema) -> bool {
     let Content {
         type_name, text, ..

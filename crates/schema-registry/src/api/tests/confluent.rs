@@ -153,6 +153,8 @@ fn the_producer_of_an_old_version_gets_its_variant_and_changes_nothing_else() {
         (protobuf(&changed), None, 2),
         (protobuf(&mended), Some(4), 4),
         (descriptor(&grown), Some(5), 4),
+        // A printer may have put the fields of version 1 first.
+        (descriptor(MAP_LAST), Some(6), 4),
     ] {
         assert_eq!(
             version_of(&mut registry, REGISTER, &body),
@@ -162,6 +164,30 @@ fn the_producer_of_an_old_version_gets_its_variant_and_changes_nothing_else() {
 
         let found = registry.call("GET /subjects/a/versions/latest").unwrap();
         assert_eq!(found["version"], latest, "{body}");
+    }
+}
+
+#[test]
+fn the_variant_of_a_deleted_version_forbids_no_change() {
+    const REGISTER: &str = "POST /subjects/a/versions";
+
+    for level in ["BACKWARD", "FULL_TRANSITIVE"] {
+        let mut registry = Registry::default();
+        registry
+            .send("PUT /config", &json!({"compatibility": level}))
+            .unwrap();
+        registry.send(REGISTER, &protobuf(WITH_MAP)).unwrap();
+        registry.send(REGISTER, &descriptor(WITH_MAP)).unwrap();
+
+        let other = protobuf("syntax = 'proto3'; message Other {}");
+        assert_eq!(registry.send(REGISTER, &other), Err(409));
+        assert_eq!(
+            registry.call("GET /dohle/status").unwrap()["variants"],
+            json!([{"subject": "a", "version": 2, "id": 2}])
+        );
+
+        registry.call("DELETE /subjects/a/versions/1").unwrap();
+        assert_eq!(version_of(&mut registry, REGISTER, &other), Some(3));
     }
 }
 
