@@ -104,6 +104,9 @@ pub enum ReadError {
     /// The data is not in memory, and the caller does not wait for the disk.
     #[error("not in memory")]
     NotInMemory,
+    /// The log is between two log directories, whose disks are slow. This is a transient error.
+    #[error("the log is moving to another log directory")]
+    Moving,
     /// The records are in remote storage, and not at hand.
     #[error(transparent)]
     Remote(#[from] RemoteError),
@@ -142,7 +145,7 @@ impl ReadError {
                 ErrorCode::CorruptMessage
             }
             Self::Damaged(_) => ErrorCode::CorruptMessage,
-            Self::Storage { .. } | Self::NotInMemory => ErrorCode::KafkaStorageError,
+            Self::Storage { .. } | Self::NotInMemory | Self::Moving => ErrorCode::KafkaStorageError,
             Self::Remote(error) => error.error_code(),
         }
     }

@@ -8,6 +8,7 @@ use std::ops::{ControlFlow, Range};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
+use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption, Guard};
 use dohle_model::{LeaderEpoch, Offset};
@@ -177,6 +178,10 @@ fn find_aborted<'a>(
 
 /// The distance from the end of the log up to which data counts as recent.
 const RECENT_BYTES: u64 = 1024 * 1024;
+
+/// How long a reader waits for the renaming of a folder. The target of a move may hang, and a longer wait would count
+/// against the reader's own disk.
+const RENAMING_PATIENCE: Duration = Duration::from_millis(500);
 
 /// The shared, readable side of a log.
 #[derive(Debug)]
@@ -439,7 +444,7 @@ impl LogReader {
 
     /// Announces that the folder of the segments is renamed, until the result is dropped. By then, the log has to
     /// [continue in another one](crate::PartitionLog::continue_in), or the folder has to have its name again. Readers
-    /// that miss a file meanwhile wait for that, instead of taking it for damage.
+    /// that miss a file meanwhile wait for that or get [`ReadError::Moving`], instead of taking it for damage.
     pub fn begin_renaming(&self) -> RwLockWriteGuard<'_, ()> {
         self.renaming.write()
     }
@@ -457,13 +462,14 @@ impl LogReader {
             other => return other,
         }
 
-        match waiting {
-            Waiting::ForDisk => drop(self.renaming.read()),
-            Waiting::Never if self.renaming.is_locked_exclusive() => {
-                return Err(ReadError::NotInMemory);
-            }
-            Waiting::Never => {}
-        }
+        let renamed = match waiting {
+            Waiting::ForDisk => self
+                .renaming
+                .try_read_for(RENAMING_PATIENCE)
+                .ok_or(ReadError::Moving),
+            Waiting::Never => self.renaming.try_read().ok_or(ReadError::NotInMemory),
+        };
+        drop(renamed?);
 
         read()
     }

@@ -560,6 +560,9 @@ fn read_originals(
         ))) => {
             return Err(WriteError::Transient(error.to_string()));
         }
+        Err(PartitionError::Read(error @ ReadError::Moving)) => {
+            return Err(WriteError::Transient(error.to_string()));
+        }
         // Retention has just moved the start of the log, and later records may still be there.
         Err(error) if source.reader().log_start_offset() > first => {
             return Err(WriteError::Transient(error.to_string()));

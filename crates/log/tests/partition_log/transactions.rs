@@ -670,7 +670,7 @@ fn copy_knows_the_transactions_that_were_aborted_after_a_failed_attempt_to_compl
 }
 
 #[test]
-fn reader_that_misses_a_segment_during_a_move_waits_for_the_new_folder() {
+fn reader_that_misses_a_segment_during_a_move_finds_no_damage() {
     let disk = disk(1);
     let mut log = PartitionLog::open(options(&disk, config())).unwrap();
     send(&mut log, 1, 0);
@@ -692,12 +692,9 @@ fn reader_that_misses_a_segment_during_a_move_waits_for_the_new_folder() {
     disk.rename(Path::new(FOLDER), Path::new("/logs/old"))
         .unwrap();
     assert!(matches!(read(Waiting::Never), Err(ReadError::NotInMemory)));
+    assert!(matches!(read(Waiting::ForDisk), Err(ReadError::Moving)));
 
-    std::thread::scope(|scope| {
-        let waiting = scope.spawn(|| read(Waiting::ForDisk));
-        log.continue_in(&mut copy, COPY.into());
-        drop(renaming);
-
-        assert!(waiting.join().unwrap().unwrap().size_bytes > 0);
-    });
+    log.continue_in(&mut copy, COPY.into());
+    drop(renaming);
+    assert!(read(Waiting::ForDisk).unwrap().size_bytes > 0);
 }
