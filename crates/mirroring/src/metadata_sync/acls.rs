@@ -10,7 +10,7 @@
 mod fates;
 mod of_other_resources;
 mod of_topics;
-mod released;
+mod own_grants;
 mod storable;
 mod topics;
 
@@ -130,7 +130,7 @@ impl Round<'_> {
         let mut wanted = WantedAcls::new(&copied);
         self.want_topic_acls(&source, &copied, &topics, &mut wanted)?;
         self.want_other_acls(&source, &copied, &topics, &mut wanted)?;
-        self.want_denials_of_released_grants(&source, &copied, &mut wanted)?;
+        self.want_denials_of_own_grants(&source, &copied, &mut wanted)?;
 
         let WantedAcls {
             acls: mut wanted,

@@ -178,9 +178,24 @@ fn grant_that_was_also_created_here_keeps_its_denials_when_the_source_removes_bo
         cluster.create_own_acl(grant);
 
         let findings = cluster.settle(&source(&["a", "ab"], &[]));
-        assert_eq!(findings.contains("also created here"), stays, "{findings}");
+        assert_eq!(
+            findings.contains("limits a grant that was created here"),
+            stays,
+            "{findings}"
+        );
         cluster.assert_acls(&[grant, denial][..=usize::from(stays)]);
     }
+}
+
+#[test]
+fn grant_that_was_here_before_the_mirror_keeps_its_denials_too() {
+    let acls = ["allow eve read topic a~", "deny eve read topic ab"];
+    let cluster = Cluster::new(&[]);
+    cluster.create_own_acl(acls[0]);
+    cluster.settle(&source(&["ab"], &acls));
+
+    cluster.settle(&source(&["ab"], &[]));
+    cluster.assert_acls(&acls);
 }
 
 #[test]

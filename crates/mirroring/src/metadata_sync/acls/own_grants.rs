@@ -1,4 +1,4 @@
-//! Keeps the limits of grants that were copies until a client created them here, too.
+//! Keeps the copied denials that limit the grants which only this cluster has.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,25 +11,18 @@ use crate::metadata_sync::acl_sets::{Names, WantedAcls};
 use crate::metadata_sync::{Round, SyncError};
 
 impl Round<'_> {
-    /// Such a grant stays when the source removes it. Without the denials that go with it there, it would allow more
-    /// than either cluster ever has.
-    pub(super) fn want_denials_of_released_grants(
+    /// A grant that was created here, too, stays when the source removes it. Without the denials that go with it there,
+    /// it would allow more than either cluster ever has.
+    pub(super) fn want_denials_of_own_grants(
         &mut self,
         source: &BTreeSet<Acl>,
         copied: &BTreeSet<Acl>,
         wanted: &mut WantedAcls<'_>,
     ) -> Result<(), SyncError> {
         let image = self.target.image;
-        let mirror = self.target.name;
-        let is_released = |acl: &Acl| {
-            let key = MirrorCopy::Acl(acl.clone()).key();
-            image.mirrors().has_released(mirror, &key)
-        };
-
         let present = image.acls().iter().map(|(_, acl)| acl);
-        let remaining = present
-            .filter(|acl| !is_denial(acl) && !source.contains(acl) && !copied.contains(acl))
-            .filter(|acl| is_released(acl));
+        let remaining =
+            present.filter(|acl| !is_denial(acl) && !source.contains(acl) && !copied.contains(acl));
 
         // The names of the grants by their resource and principal. `None` collects those of all principals.
         let mut granted: BTreeMap<_, BTreeSet<Names<'_>>> = BTreeMap::new();
@@ -55,7 +48,7 @@ impl Round<'_> {
             if limits_grant {
                 let copy = MirrorCopy::Acl(denial.clone());
                 let message = format!(
-                    "The {copy} stays although the source has removed it: it limits a grant that was also created here."
+                    "The {copy} stays until you remove it, although the source has: it limits a grant that was created here."
                 );
                 self.findings.add(Warning, message);
                 wanted.insert(denial.clone())?;
