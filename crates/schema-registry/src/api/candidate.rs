@@ -308,14 +308,13 @@ impl Candidate {
     }
 
     /// The live version of which this schema is a variant: the same Protobuf file, with other indexes of its nested
-    /// messages. Moving a message of the latest version makes no variant, because that is how a file is mended.
+    /// messages. Only declared entries make a variant of the latest version, because a move is how a file is mended.
     pub(super) fn original<'a>(&self, state: &'a State, subject: &Subject) -> Option<Entry<'a>> {
         let Schema::Protobuf(own) = &self.schema else {
             return None;
         };
 
-        let folded = self.parse(state, subject, &folded_text(&self.schema))?;
-        let text = folded.lookup_text();
+        let text = self.folded_lookup_text(state, subject)?;
         let newest = self
             .with_text(state, subject, Filter::Live, LookupForm::Folded, &text)
             .find(|entry| !entry.version.is_variant)?;
@@ -329,7 +328,7 @@ impl Candidate {
             stored.declares_shifting_entry(),
         ) {
             (true, false) => true,
-            (false, true) if own.has_ambiguous_index() => true,
+            (false, true) => !is_latest,
             _ => !is_latest && !own.has_indexes_of(&stored),
         };
 
@@ -364,13 +363,13 @@ impl Candidate {
             return None;
         }
 
-        let text = match model.folded_text() {
-            Some(folded) => self.parse(state, subject, &folded)?.lookup_text(),
-            None if self.is_descriptor => self.schema.lookup_text(),
-            None => return None,
-        };
+        // A text without such messages may be the mended file.
+        if !self.is_made_by_serializer() && !model.has_ambiguous_index() {
+            return None;
+        }
 
-        self.with_text(state, subject, filter, LookupForm::Whole, &text)
+        let text = self.folded_lookup_text(state, subject)?;
+        self.with_text(state, subject, filter, LookupForm::Folded, &text)
             .find(|entry| state.referrers(*entry).next().is_some())
     }
 
@@ -430,6 +429,11 @@ impl Candidate {
         versions.filter(move |entry| {
             filter.includes(entry.version) && self.agrees_beside_text(subject, *entry)
         })
+    }
+
+    fn folded_lookup_text(&self, state: &State, subject: &Subject) -> Option<String> {
+        let folded = self.parse(state, subject, &folded_text(&self.schema))?;
+        Some(folded.lookup_text())
     }
 
     fn reduced_text(&self) -> Option<String> {

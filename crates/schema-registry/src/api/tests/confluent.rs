@@ -107,13 +107,9 @@ fn a_consumer_counts_messages_as_their_producer_does() {
 fn a_variant_does_not_become_the_latest_version() {
     const REGISTER: &str = "POST /subjects/a/versions";
 
-    for (original, variant) in [
-        (protobuf(WITH_MAP), descriptor(WITH_MAP)),
-        (protobuf(WITH_MAP), protobuf(WITH_ENTRY)),
-        (descriptor(WITH_MAP), protobuf(WITH_MAP)),
-    ] {
+    for variant in [descriptor(WITH_MAP), protobuf(WITH_ENTRY)] {
         let mut registry = Registry::default();
-        let mut described = original.clone();
+        let mut described = protobuf(WITH_MAP);
         described["metadata"] = json!({"properties": {"team": "x"}});
         assert_eq!(version_of(&mut registry, REGISTER, &described), Some(1));
         assert_eq!(version_of(&mut registry, REGISTER, &variant), Some(2));
@@ -161,6 +157,25 @@ fn the_producer_of_an_old_version_gets_its_variant_and_changes_nothing_else() {
             version,
             "{body}"
         );
+
+        let found = registry.call("GET /subjects/a/versions/latest").unwrap();
+        assert_eq!(found["version"], latest, "{body}");
+    }
+}
+
+#[test]
+fn the_file_itself_replaces_a_serializers_form_only_of_the_latest_version() {
+    const REGISTER: &str = "POST /subjects/a/versions";
+    let grown = format!("{WITH_MAP} message Added {{}}");
+
+    let mut registry = Registry::default();
+    for (body, latest) in [
+        (descriptor(WITH_MAP), 1),
+        (descriptor(&grown), 2),
+        (protobuf(WITH_MAP), 2),
+        (protobuf(&grown), 4),
+    ] {
+        registry.send(REGISTER, &body).unwrap();
 
         let found = registry.call("GET /subjects/a/versions/latest").unwrap();
         assert_eq!(found["version"], latest, "{body}");
@@ -419,6 +434,31 @@ fn the_indexes_of_an_import_do_not_count() {
             let found = version_of(&mut registry, line, &body);
             assert_eq!(found, version, "{line} {body}");
         }
+    }
+}
+
+#[test]
+fn an_import_that_a_serializer_has_registered_is_found_by_its_text() {
+    let importer = json!({
+        "schemaType": "PROTOBUF",
+        "schema": "syntax = 'proto3'; import 'm.proto'; message Ship { M m = 1; }",
+        "references": [{"name": "m.proto", "subject": "m.proto", "version": 1}],
+    });
+    let register = "POST /subjects/m.proto/versions";
+
+    let mut registry = Registry::default();
+    registry.send(register, &descriptor(WITH_MAP)).unwrap();
+    registry
+        .send("POST /subjects/ship/versions", &importer)
+        .unwrap();
+
+    for (line, text, version) in [
+        ("POST /subjects/m.proto", WITH_MAP, 1),
+        (register, WITH_MAP, 1),
+        (register, MAP_LAST, 2),
+    ] {
+        let found = version_of(&mut registry, line, &protobuf(text));
+        assert_eq!(found, Some(version), "{line} {text}");
     }
 }
 
