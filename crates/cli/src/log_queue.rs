@@ -2,6 +2,7 @@
 //! stalled disk or a pipe that is not read, and heartbeats and requests must not wait for that.
 
 use std::io::{self, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
@@ -12,6 +13,7 @@ const WAITING_BYTES_MAX: usize = 1 << 20;
 const FLUSH_MAX: Duration = Duration::from_secs(2);
 
 static STDERR: LogQueue = LogQueue::new();
+static EXITS_ON_PANIC: AtomicBool = AtomicBool::new(false);
 
 /// Starts the thread that writes to stderr. Returns its queue, which takes one line for each write.
 ///
@@ -44,9 +46,22 @@ pub(crate) fn start() -> io::Result<&'static LogQueue> {
         } else {
             STDERR.push(format!("{panic}\n").as_bytes(), WAITING_BYTES_MAX);
         }
+
+        if EXITS_ON_PANIC.load(Ordering::SeqCst) {
+            exit_with_failure();
+        }
     }));
 
     Ok(&STDERR)
+}
+
+/// Runs work that would hang if a panic unwound it. Such a panic ends the process instead.
+pub(crate) fn exit_on_panic<T>(work: impl FnOnce() -> T) -> T {
+    EXITS_ON_PANIC.store(true, Ordering::SeqCst);
+    let result = work();
+    EXITS_ON_PANIC.store(false, Ordering::SeqCst);
+
+    result
 }
 
 /// Prints the last message of the process after all logged lines. It is never dropped for lack of room.

@@ -2,14 +2,18 @@
 //!
 //! A node cannot see every limit: that of a pod lies above its container's cgroup, and other processes use up a user's.
 //! A runtime whose threads do not fit panics halfway through its start, and then hangs. So a large one is tried first.
+//! The trial asks for little more than the node needs, because it takes the threads from its neighbours for a moment.
 
 use std::sync::RwLock;
 use std::thread;
 
-use anyhow::ensure;
-use dohle_config::{ConfigSource, ServerConfig, THREADS_FOR_A_WORKER, WORKERS_WITHIN_ANY_LIMIT};
+use anyhow::bail;
+use dohle_config::{ConfigSource, ServerConfig, WORKERS_WITHIN_ANY_LIMIT};
 
-const TRIAL_STACK_BYTES: usize = 64 * 1024;
+/// The threads that a default number of workers must leave for the pools of the node.
+const SPARE_THREADS: usize = 64;
+/// Each log directory has pools of its own.
+const SPARE_THREADS_FOR_A_DIRECTORY: usize = 16;
 
 /// Returns the number of workers to start.
 ///
@@ -17,57 +21,53 @@ const TRIAL_STACK_BYTES: usize = 64 * 1024;
 /// If `num.io.threads` is set, and the system refuses the threads of these workers.
 pub(crate) fn of(config: &ServerConfig) -> anyhow::Result<usize> {
     let is_set = config.origin("num.io.threads") != ConfigSource::Default;
-    decide(config.workers(), is_set, startable_threads)
+    decide(config.workers(), is_set, config.log_dirs.len(), can_start)
 }
 
 fn decide(
     wanted: usize,
     is_set: bool,
-    startable: impl Fn(usize) -> usize,
+    directory_count: usize,
+    can_start: impl Fn(usize) -> bool,
 ) -> anyhow::Result<usize> {
-    // The start of a small node tries nothing.
-    if wanted <= WORKERS_WITHIN_ANY_LIMIT {
+    let for_pools = SPARE_THREADS + SPARE_THREADS_FOR_A_DIRECTORY * directory_count;
+
+    // Each worker has a spare, and the watchdog needs a thread, too. The start of a small node tries nothing.
+    let threads = 2 * wanted + if is_set { 1 } else { for_pools };
+    if wanted <= WORKERS_WITHIN_ANY_LIMIT || can_start(threads) {
         return Ok(wanted);
     }
 
     if is_set {
-        // Each worker has a spare, and the watchdog needs a thread, too.
-        let threads = 2 * wanted + 1;
-        ensure!(
-            startable(threads) == threads,
+        bail!(
             "the system refuses the {threads} threads of {wanted} workers; lower num.io.threads, or raise the limit of \
              threads"
         );
-        return Ok(wanted);
     }
 
-    let threads = startable(THREADS_FOR_A_WORKER * wanted);
-    let workers = (threads / THREADS_FOR_A_WORKER).max(WORKERS_WITHIN_ANY_LIMIT);
-    if workers < wanted {
-        tracing::info!(
-            "the system grants only {threads} threads, so this node has {workers} workers instead of {wanted}; raise \
-             the limit of threads, or set num.io.threads"
-        );
-    }
-
-    Ok(workers)
+    tracing::warn!(
+        "the system refuses {threads} threads, so this node has {WORKERS_WITHIN_ANY_LIMIT} workers instead of {wanted}; \
+         raise the limit of threads, or set num.io.threads"
+    );
+    Ok(WORKERS_WITHIN_ANY_LIMIT)
 }
 
-/// How many further threads can exist at the same time, up to `count`.
+/// Whether this many further threads can exist at the same time.
 #[expect(
     clippy::disallowed_methods,
     reason = "these threads do no work, and end before any runtime needs them"
 )]
-fn startable_threads(count: usize) -> usize {
+fn can_start(count: usize) -> bool {
     let gate = RwLock::new(());
     thread::scope(|scope| {
         let closed = gate.write();
         let start = |_| {
-            let builder = thread::Builder::new().stack_size(TRIAL_STACK_BYTES);
-            builder.spawn_scoped(scope, || drop(gate.read())).ok()
+            thread::Builder::new()
+                .spawn_scoped(scope, || drop(gate.read()))
+                .ok()
         };
         let started: Vec<_> = (0..count).map_while(start).collect();
-        let granted = started.len();
+        let fit = started.len() == count;
 
         // The end of the scope would not wait until the threads have exited.
         drop(closed);
@@ -75,7 +75,7 @@ fn startable_threads(count: usize) -> usize {
             let _ = thread.join();
         }
 
-        granted
+        fit
     })
 }
 
@@ -85,22 +85,22 @@ mod tests {
 
     #[test]
     fn workers_that_do_not_fit_are_lowered_by_default_and_refused_if_set() {
-        for (wanted, is_set, free_threads, expected) in [
-            (8, false, 0, Some(8)),
-            (64, false, 5000, Some(64)),
-            (64, false, 1023, Some(63)),
-            (64, false, 200, Some(12)),
-            (64, false, 20, Some(8)),
-            (64, true, 129, Some(64)),
-            (64, true, 128, None),
+        for (wanted, is_set, directory_count, free_threads, expected) in [
+            (8, false, 1, 0, Some(8)),
+            (64, false, 1, 208, Some(64)),
+            (64, false, 1, 207, Some(8)),
+            (64, false, 12, 300, Some(8)),
+            (64, true, 12, 129, Some(64)),
+            (64, true, 1, 128, None),
         ] {
-            let workers = decide(wanted, is_set, |threads| threads.min(free_threads));
+            let can_start = |threads| threads <= free_threads;
+            let workers = decide(wanted, is_set, directory_count, can_start);
             assert_eq!(workers.ok(), expected, "{wanted} of {free_threads}");
         }
     }
 
     #[test]
     fn threads_that_fit_are_started_and_ended() {
-        assert_eq!(startable_threads(20), 20);
+        assert!(can_start(20));
     }
 }
