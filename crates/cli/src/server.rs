@@ -88,8 +88,7 @@ pub(crate) fn run(options: &ServerOptions, started: Instant) -> anyhow::Result<E
 
     // Another process may have taken the threads since they were tried.
     let start_data = || DataRuntime::start_with_at_most("dohle-data", workers, waiting_max);
-    let data =
-        crate::log_queue::exit_on_panic(start_data).context("cannot start the data runtime")?;
+    let data = log_queue::exit_on_panic(start_data).context("cannot start the data runtime")?;
 
     // Before anything takes time: the first process of a container does not receive signals that it has no handler for.
     let signals = control.block_on(async { Signals::listen(&LiveDisk) })?;
