@@ -11,7 +11,7 @@ pub(crate) const REPLICA_FETCHERS: &str = "num.replica.fetchers";
 /// No limit of the memory or of threads lowers the number of workers below this.
 pub const WORKERS_WITHIN_ANY_LIMIT: usize = 8;
 /// A worker takes two threads. The others are left for the pools, which grow while a disk is slow.
-pub const THREADS_FOR_A_WORKER: usize = 16;
+const THREADS_FOR_A_WORKER: usize = 16;
 /// A fetcher receives, checks and writes in turn, about 1 GB/s. Fewer cores cannot serve more than that from each of
 /// their leaders, and each further fetcher costs requests.
 const CORES_FOR_A_FETCHER: usize = 8;

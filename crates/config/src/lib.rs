@@ -61,7 +61,7 @@ pub use client_metrics_config::{
     ClientMetricsError, JOURNAL_SUBSCRIPTION, validate_client_metrics,
 };
 pub use config_change::{ConfigOperation, change_broker_settings, change_list, list_property};
-pub use cores::{THREADS_FOR_A_WORKER, WORKERS_WITHIN_ANY_LIMIT};
+pub use cores::WORKERS_WITHIN_ANY_LIMIT;
 pub use describe::{
     ConfigSynonym, DescribedConfig, describe_broker, describe_broker_default,
     describe_client_metrics, describe_group, describe_new_topic, describe_topic,
