@@ -368,9 +368,10 @@ impl Candidate {
             return None;
         }
 
+        // The importer is only found with the reference that it has, so a version with referrers goes first.
         let text = self.folded_lookup_text(state, subject)?;
         self.with_text(state, subject, filter, LookupForm::Folded, &text)
-            .find(|entry| state.referrers(*entry).next().is_some())
+            .min_by_key(|entry| state.referrers(*entry).next().is_none())
     }
 
     /// Among versions with the same lookup text, the first with the same indexes, or else the first whose move matches.

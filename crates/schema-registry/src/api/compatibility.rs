@@ -103,15 +103,11 @@ pub(super) fn problems(
         return Ok(Vec::new());
     }
 
-    // A variant says nothing that its original does not, and must not stand in for one that is deleted.
-    let originals = state
-        .live_versions(subject)
-        .filter(|entry| !entry.version.is_variant);
-    let count = if level.is_transitive { usize::MAX } else { 1 };
-    let older = against.map_or_else(
-        || originals.rev().take(count).collect(),
-        |entry| vec![entry],
-    );
+    let older: Vec<Entry<'_>> = match against {
+        Some(entry) => vec![entry],
+        None if level.is_transitive => state.live_versions(subject).rev().collect(),
+        None => state.latest(subject).into_iter().collect(),
+    };
 
     let mut effort = Effort::default();
     let mut compared_bytes = 0;

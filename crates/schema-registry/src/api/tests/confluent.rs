@@ -183,7 +183,7 @@ fn the_file_itself_replaces_a_serializers_form_only_of_the_latest_version() {
 }
 
 #[test]
-fn the_variant_of_a_deleted_version_forbids_no_change() {
+fn the_variant_of_a_deleted_version_is_compared_until_it_is_deleted_too() {
     const REGISTER: &str = "POST /subjects/a/versions";
 
     for level in ["BACKWARD", "FULL_TRANSITIVE"] {
@@ -202,6 +202,9 @@ fn the_variant_of_a_deleted_version_forbids_no_change() {
         );
 
         registry.call("DELETE /subjects/a/versions/1").unwrap();
+        assert_eq!(registry.send(REGISTER, &other), Err(409));
+
+        registry.call("DELETE /subjects/a/versions/2").unwrap();
         assert_eq!(version_of(&mut registry, REGISTER, &other), Some(3));
     }
 }
@@ -429,7 +432,7 @@ fn the_indexes_of_an_import_do_not_count() {
             ("POST /subjects/m.proto", Some(1)),
             ("POST /subjects/m.proto/versions", Some(1)),
             ("POST /subjects/m-value", None),
-            ("POST /subjects/unused.proto", None),
+            ("POST /subjects/unused.proto", Some(1)),
         ] {
             let found = version_of(&mut registry, line, &body);
             assert_eq!(found, version, "{line} {body}");
@@ -439,18 +442,10 @@ fn the_indexes_of_an_import_do_not_count() {
 
 #[test]
 fn an_import_that_a_serializer_has_registered_is_found_by_its_text() {
-    let importer = json!({
-        "schemaType": "PROTOBUF",
-        "schema": "syntax = 'proto3'; import 'm.proto'; message Ship { M m = 1; }",
-        "references": [{"name": "m.proto", "subject": "m.proto", "version": 1}],
-    });
     let register = "POST /subjects/m.proto/versions";
 
     let mut registry = Registry::default();
     registry.send(register, &descriptor(WITH_MAP)).unwrap();
-    registry
-        .send("POST /subjects/ship/versions", &importer)
-        .unwrap();
 
     for (line, text, version) in [
         ("POST /subjects/m.proto", WITH_MAP, 1),
