@@ -57,6 +57,11 @@ pub enum TieringError {
          back from older disks. Stop the other one. If this one is to go on, run `dohle recover claim-bucket`"
     )]
     ForeignToken(String),
+    /// The token is unknown, but the broker may have missed its renewal.
+    #[error(
+        "this broker has no contact with the controller, so it cannot verify the token of the bucket"
+    )]
+    NoController,
     /// The partitions whose records keep this cluster from claiming the bucket.
     #[error(
         "it would hide the later records that the bucket has for {0}. If this cluster has come back from older disks, \

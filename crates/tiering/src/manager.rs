@@ -27,7 +27,7 @@ use crate::tails::collecting::keep_collecting;
 use crate::tails::gathering::keep_gathering;
 use crate::tails::uploading::keep_uploading;
 use crate::task::{Progress, ReplicaTask, wants_uploads};
-use crate::token::{RenewalFailures, TokenController, keep_renewing};
+use crate::token::{KnownTokens, RenewalFailures, TokenController, keep_renewing};
 
 /// How often downloaded records make room.
 const TIDY_INTERVAL: Duration = Duration::from_millis(500);
@@ -134,7 +134,9 @@ impl RemoteLogManager {
             && let Some(claim) = image.bucket_claim(&self.cluster_id)
         {
             services.store.get_or_init(|| {
-                Store::of_broker(Arc::clone(&self.bucket), claim, image.bucket_tokens())
+                let controller = Arc::clone(&services.controller);
+                let tokens = KnownTokens::new(image.bucket_tokens(), controller);
+                Store::of_broker(Arc::clone(&self.bucket), claim, tokens)
             });
         }
 
@@ -388,7 +390,11 @@ impl RemoteLogManager {
         let bucket = &self.bucket;
         let before = std::mem::replace(&mut *self.problem.lock(), result.clone().err());
         let is_news = |error: &TieringError| {
-            matches!(before, None | Some(TieringError::NotReady)) || error.needs_operator()
+            let is_first = matches!(
+                before,
+                None | Some(TieringError::NotReady | TieringError::NoController)
+            );
+            is_first || error.needs_operator()
         };
 
         match &result {
@@ -401,6 +407,8 @@ impl RemoteLogManager {
                     replica.changed.notify_one();
                 }
             }
+            // The broker reports the loss of the controller by itself, and the bucket is not at fault.
+            Err(TieringError::NoController) => {}
             Err(error) if is_news(error) && before.as_ref() != Some(error) => {
                 tracing::error!(%bucket, %error, "cannot use the bucket; tiered topics keep their new records on the disks");
             }

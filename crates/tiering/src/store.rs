@@ -8,7 +8,6 @@ use bytes::Bytes;
 use dohle_bucket::{Bucket, BucketError, Version};
 use dohle_log::LogState;
 use dohle_metadata::BucketClaim;
-use dohle_metadata::bucket_tokens::BucketTokens;
 use dohle_model::{Offset, PartitionIndex, TopicId};
 use futures_util::future::try_join;
 use parking_lot::Mutex;
@@ -72,13 +71,13 @@ impl Store {
         })
     }
 
-    /// The store of a broker, which also obeys the token. Its metadata has these `tokens` now.
+    /// The store of a broker, which also obeys the token.
     pub(crate) fn of_broker(
         bucket: Arc<dyn Bucket>,
         claim: BucketClaim,
-        tokens: BucketTokens,
+        tokens: KnownTokens,
     ) -> Arc<Self> {
-        let tokens = (!claim.is_read_only).then(|| KnownTokens::new(tokens));
+        let tokens = (!claim.is_read_only).then_some(tokens);
         Arc::new(Self {
             bucket,
             claim,

@@ -46,6 +46,9 @@ pub trait TokenController: Send + Sync + std::fmt::Debug {
     /// # Errors
     /// Why the controller has not committed it, or may not have, in words for an operator.
     fn renew(&self, request: RenewBucketTokenRequest) -> BoxFuture<'_, Result<(), String>>;
+
+    /// Whether this broker gets its metadata from the active controller at present.
+    fn is_in_contact(&self) -> bool;
 }
 
 /// The last attempts of this broker to renew the token, all of which have failed.
@@ -66,6 +69,7 @@ impl RenewalFailures {
 /// What a broker knows of its cluster's tokens.
 #[derive(Debug)]
 pub(crate) struct KnownTokens {
+    controller: Arc<dyn TokenController>,
     started: Instant,
     at_start: BucketTokens,
     newest: watch::Sender<BucketTokens>,
@@ -76,8 +80,9 @@ pub(crate) struct KnownTokens {
 }
 
 impl KnownTokens {
-    pub(crate) fn new(at_start: BucketTokens) -> Self {
+    pub(crate) fn new(at_start: BucketTokens, controller: Arc<dyn TokenController>) -> Self {
         Self {
+            controller,
             started: Instant::now(),
             at_start,
             newest: watch::Sender::new(at_start),
@@ -98,6 +103,24 @@ impl KnownTokens {
 
     fn get(&self) -> BucketTokens {
         *self.newest.borrow()
+    }
+
+    /// Whether this cluster has left the bucket with `stored`. A token that another broker has just written may not
+    /// have reached this broker's metadata yet, and does not reach one that is cut off from the controller.
+    async fn explain(&self, stored: Option<Uuid>) -> Result<bool, TieringError> {
+        let had_contact = self.controller.is_in_contact();
+
+        let mut newest = self.newest.subscribe();
+        let explained = newest.wait_for(|tokens| tokens.explain(stored));
+        if timeout(METADATA_DELAY_MAX, explained).await.is_ok() {
+            return Ok(true);
+        }
+
+        if had_contact && self.controller.is_in_contact() {
+            Ok(false)
+        } else {
+            Err(TieringError::NoController)
+        }
     }
 }
 
@@ -146,16 +169,7 @@ impl Store {
             Ordering::AcqRel,
         );
 
-        // A token that another broker has just written may not have reached this broker's metadata yet.
-        let mut newest = known.newest.subscribe();
-        let is_explained = before.explain(token)
-            || timeout(
-                METADATA_DELAY_MAX,
-                newest.wait_for(|tokens| tokens.explain(token)),
-            )
-            .await
-            .is_ok();
-
+        let is_explained = before.explain(token) || known.explain(token).await?;
         let objection = match token {
             _ if parsed == Some(None) => Some(TieringError::ForeignToken(key)),
             _ if is_explained => None,

@@ -40,4 +40,8 @@ impl TokenController for BucketTokens {
             }
         })
     }
+
+    fn is_in_contact(&self) -> bool {
+        self.0.has_controller()
+    }
 }

@@ -953,6 +953,25 @@ fn brokers_with_different_buckets_notice_that() {
 }
 
 #[test]
+fn broker_that_is_cut_off_from_the_controller_takes_no_renewed_token_for_a_copys() {
+    simulate_with_bucket(1, LAYOUT, async |site| {
+        create(site).await;
+        site.write(PARTITION, &VALUES[..4]).await;
+        wait_for_upload(site, 3).await;
+
+        site.world().cut_controllers(2);
+        wait_for_renewals(site).await;
+
+        let problem = async || site.bucket_status(2, None).await.problem;
+        let first = wait_for(problem, Option::is_some).await.unwrap();
+        assert!(first.contains("no contact with the controller"), "{first}");
+
+        site.world().restore_controllers(2);
+        wait_for(problem, Option::is_none).await;
+    });
+}
+
+#[test]
 fn reader_that_fetches_rarely_gets_remote_records() {
     simulate_with_bucket(
         1,
