@@ -74,7 +74,7 @@ pub(crate) struct RunOptions {
     /// README's their sixth and seventh. If the run would still exceed the limit, unstable ones get fewer than five
     /// rounds and less warming, which the results then say. The README's rows and those with real clients on one
     /// node always get five rounds, or three of a minute, and the others two, even beyond the limit.
-    #[arg(long, value_name = "MINUTES", default_value_t = 75)]
+    #[arg(long, value_name = "MINUTES", default_value_t = 64)]
     pub(crate) minutes: u64,
     /// Shortens and shrinks all measurements by this factor. A factor below 1 checks that everything works, but its
     /// figures mean little.
