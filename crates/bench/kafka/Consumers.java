@@ -18,7 +18,6 @@ public final class Consumers {
     private final String topic;
     private final List<Thread> consumers = new ArrayList<>();
     private final Map<Integer, Phase> phases = new ConcurrentHashMap<>();
-    private volatile CountDownLatch resumed = new CountDownLatch(0);
     private volatile boolean isClosing;
 
     /** The arrivals of the records that the producers have sent for one command. */
@@ -80,8 +79,6 @@ public final class Consumers {
                     current.open(words[1], Integer.parseInt(words[3]));
                 }
                 case "await" -> current.phase(Integer.parseInt(words[1])).await(Integer.parseInt(words[2]));
-                case "pause" -> current.resumed = new CountDownLatch(1);
-                case "resume" -> current.resumed.countDown();
                 case "times" -> System.out.println(Arrays.toString(current.phase(Integer.parseInt(words[1])).times()));
                 case "close" -> current.close();
                 default -> throw new IllegalArgumentException("unknown command: " + line);
@@ -114,11 +111,8 @@ public final class Consumers {
             assigned.countDown();
 
             while (!isClosing) {
-                resumed.await();
                 consumer.poll(POLL).forEach(record -> note(ByteBuffer.wrap(record.value())));
             }
-        } catch (InterruptedException error) {
-            exitOn(error);
         }
     }
 

@@ -8,7 +8,6 @@ import java.util.Map;
 import java.util.Random;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
-import org.apache.kafka.clients.producer.Callback;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
@@ -21,12 +20,10 @@ public final class Producers {
     private final String topic;
     private final boolean hasKeys;
     private final List<KafkaProducer<String, byte[]>> producers = new ArrayList<>();
-    private final List<Phase> phases = new ArrayList<>();
+    /** For each command, the times at which its records were due. A flood has none. */
+    private final List<long[]> phases = new ArrayList<>();
     /** A producer has copied the value when send() returns. */
     private final ByteBuffer value = ByteBuffer.allocate(VALUE_BYTES);
-
-    /** The times of the records of one command. A flood has none. */
-    private record Phase(long[] planned, long[] acknowledged) {}
 
     private Producers(String bootstrap, String topic, int count, boolean hasKeys, String lingerMs) {
         this.topic = topic;
@@ -52,7 +49,7 @@ public final class Producers {
                     words[1], words[2], Integer.parseInt(words[3]), Boolean.parseBoolean(words[4]), words[5]);
                 case "send" -> current.send(Integer.parseInt(words[1]), Integer.parseInt(words[2]));
                 case "flood" -> System.out.println(current.flood(Long.parseLong(words[1])));
-                case "times" -> current.printTimes(Integer.parseInt(words[1]));
+                case "times" -> System.out.println(Arrays.toString(current.phases.get(Integer.parseInt(words[1]))));
                 case "close" -> current.producers.forEach(KafkaProducer::close);
                 default -> throw new IllegalArgumentException("unknown command: " + line);
             }
@@ -61,52 +58,42 @@ public final class Producers {
     }
 
     private void send(int count, int perSecond) {
-        var phase = new Phase(new long[count], new long[count]);
-        phases.add(phase);
+        long[] times = new long[count];
+        phases.add(times);
 
         long began = System.nanoTime();
-        for (int next = 0; next < count; next++) {
-            int number = next;
-            long planned = perSecond == 0 ? began : began + TimeUnit.SECONDS.toNanos(number) / perSecond;
+        for (int number = 0; number < count; number++) {
+            long planned = began + TimeUnit.SECONDS.toNanos(number) / perSecond;
             while (System.nanoTime() < planned) {
                 LockSupport.parkNanos(planned - System.nanoTime());
             }
 
-            phase.planned[number] = planned;
-            sendRecord(number, (metadata, error) -> {
-                exitOn(error);
-                phase.acknowledged[number] = System.nanoTime();
-            });
+            times[number] = planned;
+            sendRecord(number);
         }
 
         producers.forEach(KafkaProducer::flush);
     }
 
     private int flood(long milliseconds) {
-        phases.add(new Phase(new long[0], new long[0]));
+        phases.add(new long[0]);
 
         long end = System.nanoTime() + TimeUnit.MILLISECONDS.toNanos(milliseconds);
         int count = 0;
         while (System.nanoTime() < end) {
-            sendRecord(count++, (metadata, error) -> exitOn(error));
+            sendRecord(count++);
         }
 
         producers.forEach(KafkaProducer::flush);
         return count;
     }
 
-    private void sendRecord(int number, Callback callback) {
+    private void sendRecord(int number) {
         value.putInt(0, phases.size() - 1);
         value.putInt(Integer.BYTES, number);
 
         var record = new ProducerRecord<>(topic, hasKeys ? Integer.toString(number) : null, value.array());
-        producers.get(number % producers.size()).send(record, callback);
-    }
-
-    private void printTimes(int index) {
-        Phase phase = phases.get(index);
-        System.out.println(Arrays.toString(phase.planned));
-        System.out.println(Arrays.toString(phase.acknowledged));
+        producers.get(number % producers.size()).send(record, (metadata, error) -> exitOn(error));
     }
 
     private static void exitOn(Throwable error) {

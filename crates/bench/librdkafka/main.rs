@@ -20,13 +20,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 #[command(name = "dohle-bench-librdkafka")]
 enum Task {
     /// Produce at full speed, to the partitions in turn.
-    Produce {
-        #[command(flatten)]
-        records: Records,
-        /// The value of compression.type.
-        #[arg(long, default_value = "none")]
-        compression: String,
-    },
+    Produce(Records),
     /// Consume the partitions from their start.
     Consume(Records),
     /// Produce slowly to partition 0 until the standard input ends, and report the longest time without an
@@ -57,10 +51,7 @@ struct Records {
 
 fn main() -> Result<()> {
     let report = match Task::parse() {
-        Task::Produce {
-            records,
-            compression,
-        } => produce::produce(&records, &compression)?,
+        Task::Produce(records) => produce::produce(&records)?,
         Task::Consume(records) => consume::consume(&records)?,
         Task::Pause { bootstrap, topic } => pause::longest_pause(&bootstrap, &topic)?,
         Task::RoundTrip { topic, bootstrap } => round_trip::round_trip(&bootstrap, &topic)?,

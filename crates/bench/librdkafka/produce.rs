@@ -15,8 +15,6 @@ use serde_json::{Value, json};
 
 use crate::{LIMIT, Records};
 
-/// Values repeat this text, so they compress extremely well.
-const TEXT: &[u8] = b"the same few words, over again. ";
 /// One in this many records is timed. Reading the clock for every record would slow the client down. A prime number
 /// samples all partitions.
 const TIMED_EVERY: u64 = 61;
@@ -68,7 +66,7 @@ impl ProducerContext for Deliveries {
 
 /// Produces to the partitions in turn. Reports the time until the last delivery, and the p99 from the call to the
 /// delivery report.
-pub(crate) fn produce(records: &Records, compression: &str) -> Result<Value> {
+pub(crate) fn produce(records: &Records) -> Result<Value> {
     let deliveries = Deliveries {
         began: Instant::now(),
         succeeded: AtomicU64::new(0),
@@ -82,7 +80,6 @@ pub(crate) fn produce(records: &Records, compression: &str) -> Result<Value> {
     let producer: BaseProducer<Deliveries> = ClientConfig::new()
         .set("bootstrap.servers", &records.bootstrap)
         .set("acks", "all")
-        .set("compression.type", compression)
         // This is long enough to fill batches of the default size, 1 MB.
         .set("linger.ms", "30")
         // The Java producer has as much. With the default of 1 GB, latency would only show the length of the queue.
@@ -97,12 +94,7 @@ pub(crate) fn produce(records: &Records, compression: &str) -> Result<Value> {
         .fetch_metadata(Some(&records.topic), LIMIT)
         .context("find the leaders")?;
 
-    let value: Vec<u8> = TEXT
-        .iter()
-        .copied()
-        .cycle()
-        .take(records.value_bytes)
-        .collect();
+    let value = vec![b'x'; records.value_bytes];
 
     let began = Instant::now();
     let wait = || {

@@ -27,7 +27,6 @@ const KEYED: Load = (
     "500 records/s with keys, 100 partitions",
 );
 const SYNCED: Load = ("cluster-keyed-500-flush", "The same, syncing each write");
-const BACKLOG: Load = ("cluster-backlog", "A backlog beside 5,000 new records/s");
 const SINGLE: Load = ("java-full", "A single node at full speed");
 
 const fn line((case, load): Load, metric: &'static str, label: &'static str) -> Headline {
@@ -54,7 +53,7 @@ pub(crate) const HEADLINES: [Headline; 10] = [
 ];
 
 /// The lines that the first page of the benchmark adds.
-pub(crate) const FURTHER_LINES: [Headline; 14] = [
+pub(crate) const FURTHER_LINES: [Headline; 12] = [
     line(BUSY, "p50_ms", "median latency"),
     line(LINGERING, "p50_ms", "median latency"),
     line(IDLE, "resident_mb", "memory"),
@@ -64,8 +63,6 @@ pub(crate) const FURTHER_LINES: [Headline; 14] = [
     line(SYNCED, "cpu_cores", "CPU"),
     line(SYNCED, "p50_ms", "median latency"),
     line(SYNCED, "p99_ms", "p99"),
-    line(BACKLOG, "shrinking_records_per_s", "it shrinks by"),
-    line(BACKLOG, "p99_ms", "p99 of the acknowledgements"),
     line(
         SINGLE,
         "cpu_s_per_million_records",

@@ -35,7 +35,7 @@ impl Part {
     /// The rows of the part, in the order in which they run.
     pub(crate) fn rows(self) -> &'static [u32] {
         match self {
-            Self::Cluster => &[38, 45, 39, 40, 41, 44, 8],
+            Self::Cluster => &[38, 45, 39, 40, 41, 8],
             Self::Idle => &[32],
             Self::Clients => &[27, 20],
             Self::Start => &[18, 37],

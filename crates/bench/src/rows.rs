@@ -110,7 +110,7 @@ mod tests {
     fn every_row_is_measured() {
         let rows: BTreeSet<u32> = all().iter().map(|case| case.spec().row).collect();
         // Rows keep their numbers when others are retired, because pages link to them.
-        let retired = [22, 25, 26, 28, 29, 42, 43];
+        let retired = [22, 25, 26, 28, 29, 42, 43, 44];
         let expected = (1..=45).filter(|row| !retired.contains(row));
         assert_eq!(rows, expected.collect());
     }

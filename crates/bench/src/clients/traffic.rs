@@ -7,16 +7,15 @@
 //! | Producers | Effect |
 //! | --- | --- |
 //! | `open BOOTSTRAP TOPIC PRODUCERS HAS_KEYS LINGER_MS` | starts the producers |
-//! | `send COUNT PER_SECOND` | sends records, at full speed if the rate is 0, and awaits their acknowledgements |
+//! | `send COUNT PER_SECOND` | sends records at even intervals, and awaits their acknowledgements |
 //! | `flood MILLISECONDS` | sends at full speed for this long, keeps no times, and prints the number of records |
-//! | `times PHASE` | prints two lists of nanoseconds: when each record was due, and when it was acknowledged |
+//! | `times PHASE` | prints a list of nanoseconds: when each record was due |
 //! | `close` | ends the producers |
 //!
 //! | Consumers | Effect |
 //! | --- | --- |
 //! | `open BOOTSTRAP TOPIC CONSUMERS` | starts the consumers, and waits for the group to form |
 //! | `await PHASE COUNT` | waits until the group has consumed this many records of a phase |
-//! | `pause`, `resume` | stops and continues the consumers, which stay in their group |
 //! | `times PHASE` | prints a list of nanoseconds: when each record arrived |
 //! | `close` | ends the consumers |
 
@@ -40,15 +39,6 @@ pub(crate) struct Participants {
     pub(crate) linger_ms: u32,
 }
 
-/// How fast the producers send, all together.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Rate {
-    /// This many records a second, at even intervals.
-    PerSecond(u64),
-    /// As fast as the brokers allow.
-    FullSpeed,
-}
-
 /// The records of one call to [`Traffic::send`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Phase(usize);
@@ -58,8 +48,6 @@ pub(crate) struct Phase(usize);
 pub(crate) struct Times {
     /// When the record was due. A producer that is held up sends it later.
     pub(crate) planned: Vec<Duration>,
-    /// When its producer got the acknowledgement.
-    pub(crate) acknowledged: Vec<Duration>,
     /// When a consumer first got it.
     pub(crate) consumed: Vec<Duration>,
 }
@@ -112,13 +100,9 @@ impl Traffic {
         call(&mut self.consumers, &format!("{open} {consumers}")).map(drop)
     }
 
-    /// Sends records, and waits until all are acknowledged.
-    pub(crate) fn send(&mut self, records: u64, rate: Rate) -> Result<Phase> {
-        let (per_second, length) = match rate {
-            Rate::PerSecond(per_second) => (per_second, Duration::from_secs(records / per_second)),
-            Rate::FullSpeed => (0, Duration::ZERO),
-        };
-
+    /// Sends records at even intervals, and waits until all are acknowledged. `per_second` must not be 0.
+    pub(crate) fn send(&mut self, records: u64, per_second: u64) -> Result<Phase> {
+        let length = Duration::from_secs(records / per_second);
         let command = format!("send {records} {per_second}");
         call_lasting(&mut self.producers, &command, length)?;
         self.phases.push(records);
@@ -148,16 +132,6 @@ impl Traffic {
         Ok(())
     }
 
-    /// Stops the consumers after their current poll.
-    pub(crate) fn pause_consumers(&mut self) -> Result<()> {
-        call(&mut self.consumers, "pause").map(drop)
-    }
-
-    /// Lets the consumers continue.
-    pub(crate) fn resume_consumers(&mut self) -> Result<()> {
-        call(&mut self.consumers, "resume").map(drop)
-    }
-
     /// Returns the times of a phase. Call [`Self::await_consumers`] first.
     pub(crate) fn times(&mut self, Phase(phase): Phase) -> Result<Times> {
         let command = format!("times {phase}");
@@ -172,8 +146,7 @@ impl Traffic {
 
         Ok(Times {
             planned: list(0)?,
-            acknowledged: list(1)?,
-            consumed: list(2)?,
+            consumed: list(1)?,
         })
     }
 

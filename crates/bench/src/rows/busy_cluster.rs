@@ -1,7 +1,6 @@
 //! Rows 38 to 45: loads after the OpenMessaging benchmark. Java producers write to a topic with three replicas on three
 //! nodes, and one group consumes it. Each round has a new topic and new clients.
 
-mod backlog;
 mod steady;
 
 use std::time::{Duration, Instant};
@@ -14,7 +13,7 @@ use super::metrics::{COMPILER, CPU_CORES, MACHINE_IDLE, cpu_cores, lower, machin
 use super::spec::{LONG_ROUNDS, Metric, Sample, Spec};
 use super::workload::UNTIL_DELETION;
 use crate::clients::Client;
-use crate::clients::traffic::{Participants, Rate, Traffic};
+use crate::clients::traffic::{Participants, Traffic};
 use crate::interrupt::pause;
 use crate::latencies::Latencies;
 use crate::machine::idle::Ticks;
@@ -35,9 +34,16 @@ const COLD_LEAD_IN_SECONDS: u64 = 8;
 
 /// The cases.
 pub(super) fn cases() -> Vec<Box<dyn Case>> {
-    let mut cases = steady::cases();
-    cases.push(Box::new(backlog::Backlog));
-    cases
+    steady::cases()
+}
+
+/// How fast the producers send, all together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Rate {
+    /// This many records a second, at even intervals.
+    PerSecond(u64),
+    /// As fast as the brokers allow.
+    FullSpeed,
 }
 
 /// A topic, its clients and their rate.
@@ -152,7 +158,7 @@ impl Load {
 
             let stored_bytes = (lead_in + records) * STORED_BYTES;
             context.prime_for(stored_bytes.min(PRIMED_BYTES_MAX))?;
-            traffic.send(lead_in, Rate::PerSecond(per_second))?;
+            traffic.send(lead_in, per_second)?;
             traffic.await_consumers()?;
 
             let sample = measure(traffic)?;
@@ -213,10 +219,12 @@ impl Costs {
     }
 }
 
-/// The metrics of [`latency_sample`]. `what` ends their labels.
-fn latency_metrics(what: &str) -> [Metric; 3] {
-    [("p50", "median"), ("p99", "p99"), ("max", "longest time")]
-        .map(|(name, label)| lower(format!("{name}_ms"), format!("{label} {what}"), "ms"))
+/// The metrics of [`latency_sample`].
+fn latency_metrics() -> [Metric; 3] {
+    [("p50", "median"), ("p99", "p99"), ("max", "longest time")].map(|(name, label)| {
+        let label = format!("{label} from producer to consumer");
+        lower(format!("{name}_ms"), label, "ms")
+    })
 }
 
 /// The latencies from the planned times of the records until `ends`, so that a stall counts for every record that it

@@ -27,8 +27,7 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
         value_bytes: 1024,
         stored_bytes: 1034,
         consumes: false,
-        times_kafka: 3.0,
-        same_batches: Some("produce-default"),
+        same_batches: "produce-default",
     };
 
     let consume = Workload {
@@ -38,8 +37,7 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
         value_bytes: 100,
         stored_bytes: 110,
         consumes: true,
-        same_batches: Some("fetch-hot"),
-        ..full
+        same_batches: "fetch-hot",
     };
 
     vec![

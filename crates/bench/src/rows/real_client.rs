@@ -11,7 +11,6 @@ use crate::clients::Client;
 /// A case with librdkafka.
 struct RealClient {
     workload: Workload,
-    compression: &'static str,
 }
 
 /// The cases.
@@ -23,54 +22,21 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
         value_bytes: 100,
         stored_bytes: 110,
         consumes: false,
-        times_kafka: 3.0,
-        same_batches: Some("produce-100B-large"),
+        same_batches: "produce-100B-large",
     };
 
     let consume = Workload {
         name: "librdkafka-consume",
         about: "librdkafka consumes records of 100 B from the page cache",
         consumes: true,
-        same_batches: Some("fetch-hot"),
+        same_batches: "fetch-hot",
         ..small
     };
 
-    let large = Workload {
-        name: "librdkafka-1KiB",
-        about: "librdkafka produces records of 1 KiB in batches of 1 MB, acks=all",
-        records: 600_000,
-        value_bytes: 1024,
-        stored_bytes: 1034,
-        same_batches: Some("produce-large"),
-        ..small
-    };
-
-    let lz4 = Workload {
-        name: "librdkafka-lz4",
-        about: "librdkafka produces very compressible records of 1 KiB with LZ4, 1 MB in a batch before \
-                compression, acks=all",
-        records: 1_000_000,
-        stored_bytes: 50,
-        times_kafka: 2.0,
-        same_batches: None,
-        ..large
-    };
-
-    let cases = [
-        (small, "none"),
-        (large, "none"),
-        (lz4, "lz4"),
-        (consume, "none"),
-    ];
-
-    cases
-        .map(|(workload, compression)| {
-            Box::new(RealClient {
-                workload,
-                compression,
-            }) as Box<dyn Case>
-        })
-        .into()
+    vec![
+        Box::new(RealClient { workload: small }),
+        Box::new(RealClient { workload: consume }),
+    ]
 }
 
 impl RealClient {
@@ -95,11 +61,7 @@ impl RealClient {
     }
 
     fn produce(&self, context: &Context<'_>, topic: &str) -> Result<Sample> {
-        self.run(
-            context,
-            &format!("produce --compression {}", self.compression),
-            topic,
-        )
+        self.run(context, "produce", topic)
     }
 }
 

@@ -16,6 +16,8 @@ pub(super) const P99_MS: &str = "p99_ms";
 /// work, which would otherwise count towards the next measurement.
 pub(super) const UNTIL_DELETION: Duration = Duration::from_millis(400);
 pub(super) const PARTITIONS: i32 = 4;
+/// The goal: how many times less CPU than Kafka the broker takes for a record.
+const TIMES_KAFKA: f64 = 3.0;
 /// The goal where even the floor is not as much cheaper than Kafka as wanted.
 const WITHIN_FLOOR: f64 = 1.1;
 
@@ -29,9 +31,8 @@ pub(super) struct Workload {
     /// About how much a record takes in the log.
     pub(super) stored_bytes: u64,
     pub(super) consumes: bool,
-    pub(super) times_kafka: f64,
     /// The case that sends the same batches without a client library.
-    pub(super) same_batches: Option<&'static str>,
+    pub(super) same_batches: &'static str,
 }
 
 impl Workload {
@@ -47,10 +48,6 @@ impl Workload {
 
         metrics.push(memory());
 
-        let wanted = match self.same_batches {
-            Some(_) => Wanted::TimesKafkaOrFloor(self.times_kafka, WITHIN_FLOOR),
-            None => Wanted::TimesKafka(self.times_kafka),
-        };
         let about = format!(
             "{}; {} records in a round; one node, {PARTITIONS} partitions",
             self.about, self.records
@@ -59,9 +56,9 @@ impl Workload {
         Spec {
             goals: vec![Goal {
                 metric: CPU_PER_MILLION.into(),
-                wanted,
+                wanted: Wanted::TimesKafkaOrFloor(TIMES_KAFKA, WITHIN_FLOOR),
             }],
-            same_batches: self.same_batches.map(Into::into),
+            same_batches: Some(self.same_batches.into()),
             floor: false,
             headline: true,
             rounds: ENOUGH_ROUNDS,

@@ -2,9 +2,9 @@
 
 use anyhow::Result;
 
-use super::{Costs, LEAD_IN_PER_SECOND, Load, latency_metrics, latency_sample, with_costs};
+use super::{Costs, LEAD_IN_PER_SECOND, Load, Rate, latency_metrics, latency_sample, with_costs};
 use crate::admin::ConfigOwner;
-use crate::clients::traffic::{Rate, Traffic};
+use crate::clients::traffic::Traffic;
 use crate::rows::Case;
 use crate::rows::context::Context;
 use crate::rows::metrics::{CPU_PER_MILLION, cpu_cores, cpu_per_million, higher, memory};
@@ -102,7 +102,7 @@ impl Steady {
     fn at_fixed_rate(&self, context: &Context<'_>, per_second: u64) -> Result<Sample> {
         let records = context.count(self.seconds * per_second, 1000);
         self.load.run(context, records, |traffic| {
-            let send = |traffic: &mut Traffic| traffic.send(records, self.load.rate);
+            let send = |traffic: &mut Traffic| traffic.send(records, per_second);
             let (phase, costs) = with_costs(context, traffic, send)?;
             let mut sample = common_sample(context, records, costs)?;
 
@@ -141,12 +141,7 @@ impl Case for Steady {
         let rate = higher(RECORDS_PER_SECOND, "rate at the consumers", "records/s");
         let mut metrics = match self.load.rate {
             Rate::FullSpeed => vec![rate, cpu_per_million()],
-            Rate::PerSecond(_) => [
-                &[cpu_cores()][..],
-                &latency_metrics("from producer to consumer"),
-                &[rate],
-            ]
-            .concat(),
+            Rate::PerSecond(_) => [&[cpu_cores()][..], &latency_metrics(), &[rate]].concat(),
         };
 
         metrics.push(memory());
