@@ -59,9 +59,9 @@ pub enum TieringError {
     ForeignToken(String),
     /// The token is unknown, but the broker may have missed its renewal.
     #[error(
-        "this broker has no contact with the controller, so it cannot verify the token of the bucket"
+        "this broker has no contact with the controller or is catching up, so it cannot verify the token of the bucket"
     )]
-    NoController,
+    StaleMetadata,
     /// The partitions whose records keep this cluster from claiming the bucket.
     #[error(
         "it would hide the later records that the bucket has for {0}. If this cluster has come back from older disks, \

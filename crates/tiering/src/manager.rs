@@ -392,7 +392,7 @@ impl RemoteLogManager {
         let is_news = |error: &TieringError| {
             let is_first = matches!(
                 before,
-                None | Some(TieringError::NotReady | TieringError::NoController)
+                None | Some(TieringError::NotReady | TieringError::StaleMetadata)
             );
             is_first || error.needs_operator()
         };
@@ -408,7 +408,7 @@ impl RemoteLogManager {
                 }
             }
             // The broker reports the loss of the controller by itself, and the bucket is not at fault.
-            Err(TieringError::NoController) => {}
+            Err(TieringError::StaleMetadata) => {}
             Err(error) if is_news(error) && before.as_ref() != Some(error) => {
                 tracing::error!(%bucket, %error, "cannot use the bucket; tiered topics keep their new records on the disks");
             }

@@ -47,8 +47,8 @@ pub trait TokenController: Send + Sync + std::fmt::Debug {
     /// Why the controller has not committed it, or may not have, in words for an operator.
     fn renew(&self, request: RenewBucketTokenRequest) -> BoxFuture<'_, Result<(), String>>;
 
-    /// Whether this broker gets its metadata from the active controller at present.
-    fn is_in_contact(&self) -> bool;
+    /// Whether this broker gets its metadata from the active controller at present, and is not catching up.
+    fn has_current_metadata(&self) -> bool;
 }
 
 /// The last attempts of this broker to renew the token, all of which have failed.
@@ -106,9 +106,9 @@ impl KnownTokens {
     }
 
     /// Whether this cluster has left the bucket with `stored`. A token that another broker has just written may not
-    /// have reached this broker's metadata yet, and does not reach one that is cut off from the controller.
+    /// have reached this broker's metadata yet, least of all if the broker is cut off or catching up.
     async fn explain(&self, stored: Option<Uuid>) -> Result<bool, TieringError> {
-        let had_contact = self.controller.is_in_contact();
+        let was_current = self.controller.has_current_metadata();
 
         let mut newest = self.newest.subscribe();
         let explained = newest.wait_for(|tokens| tokens.explain(stored));
@@ -116,10 +116,10 @@ impl KnownTokens {
             return Ok(true);
         }
 
-        if had_contact && self.controller.is_in_contact() {
+        if was_current && self.controller.has_current_metadata() {
             Ok(false)
         } else {
-            Err(TieringError::NoController)
+            Err(TieringError::StaleMetadata)
         }
     }
 }

@@ -10,6 +10,7 @@ use dohle_group_coordinator::GroupCoordinator;
 use dohle_metadata::Image;
 use dohle_metadata::founding::Founding;
 use dohle_model::{BrokerId, TopicId};
+use dohle_quorum::ControllerHandle;
 use dohle_seams::{Backoff, Environment, OffloadExt};
 use dohle_tiering::backup::{Backup, BackupWriter, Subject, encode_metadata};
 use dohle_tiering::{BucketRemoval, RemoteLogManager, Store, TieringError};
@@ -34,6 +35,7 @@ pub(super) struct Backups {
     interval: Duration,
     environment: Environment,
     image: Arc<ArcSwap<Image>>,
+    controller: ControllerHandle,
     groups: GroupCoordinator,
     remote_logs: Arc<RemoteLogManager>,
     status: Arc<Mutex<BackupStatus>>,
@@ -59,6 +61,7 @@ impl Backups {
             interval: state.effective.load().remote_log().backup_interval,
             environment: state.environment.clone(),
             image: Arc::clone(&state.image),
+            controller: state.controller.clone(),
             groups: state.coordinators.groups.clone(),
             status: Arc::clone(&state.backups),
             deletable: watch::Sender::default(),
@@ -105,6 +108,12 @@ impl Backups {
                 };
 
                 has_failed = true;
+
+                // Another broker may have taken the duty over, so a newer backup says nothing about the disks.
+                if !self.controller.has_current_metadata() {
+                    failing_since = None;
+                    continue;
+                }
 
                 // Short failures are usual when leaders change.
                 let lasts = failing_since.get_or_insert(began).elapsed() >= RETRY_DELAY;

@@ -41,7 +41,7 @@ impl TokenController for BucketTokens {
         })
     }
 
-    fn is_in_contact(&self) -> bool {
-        self.0.has_controller()
+    fn has_current_metadata(&self) -> bool {
+        self.0.has_current_metadata()
     }
 }

@@ -20,6 +20,7 @@ use crate::site::records::LATEST;
 use crate::site::{
     Layout, ONE, Site, simulate_with_bucket, simulate_with_unguarded_bucket, until, wait_for,
 };
+use crate::slow_disks::Pace;
 use crate::tiering::{LAYOUT, PARTITION, ROUNDS, wait_for_local_start};
 
 pub(crate) const VALUES: [&str; 10] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
@@ -968,6 +969,52 @@ fn broker_that_is_cut_off_from_the_controller_takes_no_renewed_token_for_a_copys
 
         site.world().restore_controllers(2);
         wait_for(problem, Option::is_none).await;
+    });
+}
+
+#[test]
+fn voter_that_is_catching_up_takes_no_renewed_token_for_a_copys() {
+    let layout = Layout {
+        controllers: 3,
+        properties: "controller.quorum.fetch.timeout.ms=10000",
+        ..LAYOUT
+    };
+
+    simulate_with_bucket(1, layout, async |site| {
+        create(site).await;
+        site.write(PARTITION, &VALUES[..4]).await;
+        wait_for_upload(site, 3).await;
+
+        let links = [(2, 1), (1, 2), (2, 3), (3, 2), (2, 4), (4, 2)];
+        for (from, to) in links {
+            site.world().cut(from, to);
+        }
+
+        let problem = async || site.bucket_status(2, None).await.problem;
+        wait_for(problem, Option::is_some).await;
+
+        let slow = Pace {
+            sync: Duration::from_secs(7),
+            ..Pace::default()
+        };
+        site.world().set_pace(2, slow);
+        for (from, to) in links {
+            site.world().restore(from, to);
+        }
+
+        let is_solved = |problem: &Option<String>| {
+            let is_explained = problem.as_ref().is_none_or(|it| it.contains("catching up"));
+            assert!(is_explained, "{problem:?}");
+            problem.is_none()
+        };
+
+        for _ in 0..30 {
+            is_solved(&problem().await);
+            sleep(Duration::from_secs(1)).await;
+        }
+
+        site.world().set_pace(2, Pace::default());
+        wait_for(problem, is_solved).await;
     });
 }
 

@@ -416,6 +416,15 @@ impl ControllerHandle {
                 .is_some_and(|at| at.elapsed() < SILENCE_MAX)
     }
 
+    /// Like [`has_controller`](Self::has_controller), but `false` while this node's replica is catching up.
+    #[must_use]
+    pub fn has_current_metadata(&self) -> bool {
+        let is_replica = matches!(self.location, ControllerLocation::Local { .. });
+        let is_behind = is_replica && !self.is_active() && !self.has_caught_up();
+
+        self.has_controller() && !is_behind
+    }
+
     /// The kind of the controllers whose metadata this process has followed last. Dohle's until one has answered.
     #[must_use]
     pub fn kind(&self) -> ControllerKind {
