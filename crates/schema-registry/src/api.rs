@@ -3,6 +3,7 @@
 mod candidate;
 mod compatibility;
 mod deleting;
+mod forms;
 mod modes;
 mod old_clients;
 mod operations;

@@ -144,7 +144,7 @@ pub(crate) struct StoredSchema {
     pub(crate) content: Content,
     pub(crate) guid: Uuid,
     /// The digest of each [`LookupForm`], once a lookup has needed it. `None` if the schema does not parse.
-    pub(crate) lookup_digests: [OnceCell<Option<Digest>>; 4],
+    pub(crate) lookup_digests: [OnceCell<Option<Digest>>; 5],
     /// Whether clients disagree on a message index, once the status has needed that.
     pub(crate) has_ambiguous_index: OnceCell<bool>,
 }
@@ -158,4 +158,6 @@ pub(crate) enum LookupForm {
     Reduced,
     /// The normalized text with a `map<>` for each map of a Protobuf schema.
     Folded,
+    /// The folded text without custom options.
+    FoldedAndReduced,
 }

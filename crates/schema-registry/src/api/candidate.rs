@@ -4,10 +4,11 @@ use dohle_schemas::{Schema, SchemaType, Strictness};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
+use super::forms::{folded_text, have_same_imports, lookup_digest, parse_in_form};
 use super::reading::Filter;
 use super::request::ClientFamily;
 use super::{ApiRequest, settings};
-use crate::content::{Content, Digest, LookupForm, Metadata, Reference, digest};
+use crate::content::{Content, LookupForm, Metadata, Reference, digest};
 use crate::error::{ApiError, Code};
 use crate::lenient::{optional_integer, or_default};
 use crate::parsing::{Dependencies, missing_reference, parse_stored};
@@ -76,6 +77,8 @@ pub(super) struct Candidate {
     unfolded: Option<String>,
     /// Whether the entries of maps were removed, which also normalizes a schema.
     is_folded: bool,
+    /// Whether the sender only asks for the version, and registers nothing.
+    is_looked_up: bool,
 }
 
 impl Candidate {
@@ -183,7 +186,16 @@ impl Candidate {
             is_descriptor,
             unfolded,
             is_folded,
+            is_looked_up: false,
         })
+    }
+
+    /// The same schema for a lookup.
+    pub(super) fn for_lookup(self) -> Self {
+        Self {
+            is_looked_up: true,
+            ..self
+        }
     }
 
     /// Confluent's lookup finds a text wherever its messages stand, and Java looks up what it has printed anew. But a
@@ -368,10 +380,14 @@ impl Candidate {
             return None;
         }
 
-        // The importer is only found with the reference that it has, so a version with referrers goes first.
+        // An importer's text is registered anew for another reference, so a version with referrers goes first.
         let text = self.folded_lookup_text(state, subject)?;
         self.with_text(state, subject, filter, LookupForm::Folded, &text)
-            .min_by_key(|entry| state.referrers(*entry).next().is_none())
+            .min_by_key(|entry| {
+                let is_unused = state.referrers(*entry).next().is_none();
+                let is_moved = !self.has_indexes_of(state, *entry, LookupForm::Whole);
+                (is_unused, is_moved)
+            })
     }
 
     /// Among versions with the same lookup text, the first with the same indexes, or else the first whose move matches.
@@ -405,7 +421,7 @@ impl Candidate {
         matches!(stored, Some(Schema::Protobuf(stored)) if own.has_indexes_of(&stored))
     }
 
-    /// The related versions with a lookup text, the newest first.
+    /// The [related](Self::related) versions with a lookup text.
     fn with_text<'a>(
         &self,
         state: &'a State,
@@ -419,17 +435,27 @@ impl Candidate {
             .filter(move |entry| lookup_digest(state, *entry, form) == own)
     }
 
-    /// The versions that agree in all but the text, the newest first.
+    /// The versions that agree in all but the text, the newest first. Those that refer to other forms of the imported
+    /// files follow the rest.
     fn related<'a>(
         &self,
         state: &'a State,
         subject: &Subject,
         filter: Filter,
     ) -> impl Iterator<Item = Entry<'a>> {
-        let versions = state.versions(subject).rev();
-        versions.filter(move |entry| {
-            filter.includes(entry.version) && self.agrees_beside_text(subject, *entry)
-        })
+        let versions = move || {
+            let newest_first = state.versions(subject).rev();
+            newest_first.filter(move |entry| {
+                filter.includes(entry.version) && self.has_type_and_metadata_of(*entry)
+            })
+        };
+
+        let exact = versions().filter(move |entry| self.has_references_of(subject, *entry));
+        let others = versions().filter(move |entry| {
+            !self.has_references_of(subject, *entry) && self.has_imports_of(state, subject, *entry)
+        });
+
+        exact.chain(others)
     }
 
     fn folded_lookup_text(&self, state: &State, subject: &Subject) -> Option<String> {
@@ -458,18 +484,41 @@ impl Candidate {
             .ok()
     }
 
-    /// Whether all but the text agrees with a stored schema. Serializers know neither the metadata of their schema nor,
-    /// with Avro, its references. A client may have got the references with their context.
-    fn agrees_beside_text(&self, subject: &Subject, entry: Entry<'_>) -> bool {
+    /// Serializers do not know the metadata of their schema.
+    fn has_type_and_metadata_of(&self, entry: Entry<'_>) -> bool {
         let own = &self.content;
         let stored = &entry.version.schema.content;
         let has_metadata =
             |wanted: &Metadata| wanted.matches(stored.metadata.as_deref(), entry.number);
 
-        own.type_name == stored.type_name
-            && own.metadata.as_deref().is_none_or(has_metadata)
-            && (own.references.is_empty()
-                || named_targets(subject, own) == named_targets(subject, stored))
+        own.type_name == stored.type_name && own.metadata.as_deref().is_none_or(has_metadata)
+    }
+
+    /// Serializers for Avro do not know the references. A client may have got them with their context.
+    fn has_references_of(&self, subject: &Subject, entry: Entry<'_>) -> bool {
+        let own = &self.content;
+        let stored = &entry.version.schema.content;
+
+        own.references.is_empty() || named_targets(subject, own) == named_targets(subject, stored)
+    }
+
+    /// A serializer refers to whichever form of an imported Protobuf file it has found, so that choice must not decide
+    /// whether its own file is found. Who registers a text has chosen its references, and gets a version for them.
+    fn has_imports_of(&self, state: &State, subject: &Subject, entry: Entry<'_>) -> bool {
+        let has_chosen = !self.is_looked_up && !self.is_made_by_serializer();
+        if has_chosen || !matches!(self.schema, Schema::Protobuf(_)) {
+            return false;
+        }
+
+        // Confluent has dropped the custom options of the files that serializers have sent.
+        let form = if state.is_inherited(entry.version) {
+            LookupForm::FoldedAndReduced
+        } else {
+            LookupForm::Folded
+        };
+
+        let stored = &entry.version.schema.content;
+        have_same_imports(state, subject, &self.content, stored, form)
     }
 }
 
@@ -481,42 +530,4 @@ fn counts_entries(request: &ApiRequest, is_descriptor: bool) -> Result<bool, Api
         (ClientFamily::Java, true) | (_, false) => !request.flag("normalize")?,
         (ClientFamily::Go | ClientFamily::Other, true) => true,
     })
-}
-
-/// The digest of a version's lookup text. `None` if the version does not parse.
-fn lookup_digest(state: &State, entry: Entry<'_>, form: LookupForm) -> Option<Digest> {
-    let stored = &entry.version.schema;
-    *stored.lookup_digests[form as usize].get_or_init(|| {
-        let schema = parse_in_form(state, entry, form)?;
-        let text = match &schema {
-            Schema::Protobuf(model) if form == LookupForm::Reduced => model.reduced_lookup_text(),
-            _ => schema.lookup_text(),
-        };
-        Some(digest(text.as_bytes()))
-    })
-}
-
-fn parse_in_form(state: &State, entry: Entry<'_>, form: LookupForm) -> Option<Schema> {
-    let schema = parse_stored(state, entry).ok()?;
-    let text = match form {
-        LookupForm::Whole | LookupForm::Reduced => return Some(schema),
-        LookupForm::Normalized => schema.normalized_text(),
-        LookupForm::Folded => folded_text(&schema),
-    };
-
-    let content = &entry.version.schema.content;
-    Dependencies::of(state, entry.subject, content)
-        .ok()?
-        .parse(&content.type_name, &text, Strictness::Stored)
-        .ok()
-}
-
-/// The text of [`LookupForm::Folded`].
-fn folded_text(schema: &Schema) -> String {
-    let folded = match schema {
-        Schema::Protobuf(model) => model.folded_text(),
-        Schema::Avro(_) | Schema::Json(_) => None,
-    };
-
-    folded.unwrap_or_else(|| schema.normalized_text())
 }

@@ -5,6 +5,7 @@ use dohle_schemas::{Effort, Incompatibility, Schema, TooComplex};
 use serde_json::json;
 
 use super::candidate::Candidate;
+use super::forms::has_live_original;
 use super::reading::{self, Filter};
 use super::{ApiRequest, Decided, settings};
 use crate::error::{ApiError, Code};
@@ -106,7 +107,7 @@ pub(super) fn problems(
     let older: Vec<Entry<'_>> = match against {
         Some(entry) => vec![entry],
         None if level.is_transitive => state.live_versions(subject).rev().collect(),
-        None => state.latest(subject).into_iter().collect(),
+        None => latest_and_later(state, subject),
     };
 
     let mut effort = Effort::default();
@@ -133,6 +134,21 @@ pub(super) fn problems(
     }
 
     Ok(Vec::new())
+}
+
+/// The latest version, and the later variants whose original is deleted, because their producers go on writing.
+fn latest_and_later<'a>(state: &'a State, subject: &Subject) -> Vec<Entry<'a>> {
+    let Some(latest) = state.latest(subject) else {
+        return Vec::new();
+    };
+
+    state
+        .live_versions(subject)
+        .rev()
+        .take_while(|entry| entry.number > latest.number)
+        .filter(|variant| !has_live_original(state, *variant))
+        .chain([latest])
+        .collect()
 }
 
 fn compare(

@@ -20,7 +20,7 @@ pub(super) fn look_up(state: &State, request: &ApiRequest, subject: &Subject) ->
     let found = reading::in_any_context(state, filter, subject, |subject| {
         reading::find(state, subject, "latest", filter)?;
 
-        let candidate = Candidate::of(state, request, subject)?;
+        let candidate = Candidate::of(state, request, subject)?.for_lookup();
         let moves = candidate.moves_in_lookup(request);
         candidate
             .find(state, subject, filter, moves)

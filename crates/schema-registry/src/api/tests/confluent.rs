@@ -457,15 +457,155 @@ fn an_import_that_a_serializer_has_registered_is_found_by_its_text() {
     }
 }
 
+const IMPORTER: &str = "syntax = 'proto3'; import 'm.proto'; message Ship { M m = 1; }";
+
+/// Adds a reference to a version of the subject that is named after the file.
+fn importing(mut body: Value, file: &str, version: i32) -> Value {
+    body["references"] = json!([{"name": file, "subject": file, "version": version}]);
+    body
+}
+
+/// The descriptor of [`IMPORTER`], with a reference to a version of `m.proto`.
+fn descriptor_of_importer(registry: &mut Registry, version: i32) -> Value {
+    let line = "GET /subjects/a/versions/1?format=serialized";
+    let stored = registry.call(line).unwrap();
+    importing(
+        protobuf(stored["schema"].as_str().unwrap()),
+        "m.proto",
+        version,
+    )
+}
+
+#[test]
+fn an_importer_is_found_with_any_form_of_its_import() {
+    const REGISTER: &str = "POST /subjects/a/versions";
+    const LOOK_UP: &str = "POST /subjects/a";
+
+    let changed = MAP_LAST.replace("a = 1;", "a = 1; bool b = 2;");
+    let text = |version| importing(protobuf(IMPORTER), "m.proto", version);
+
+    let mut registry = Registry::default();
+    for file in [WITH_MAP, MAP_LAST, &changed] {
+        let line = "POST /subjects/m.proto/versions";
+        registry.send(line, &protobuf(file)).unwrap();
+    }
+
+    registry.send(REGISTER, &text(1)).unwrap();
+
+    for (line, body, version) in [
+        (LOOK_UP, text(2), Some(1)),
+        (REGISTER, descriptor_of_importer(&mut registry, 2), Some(1)),
+        (LOOK_UP, descriptor_of_importer(&mut registry, 3), None),
+        (REGISTER, text(2), Some(2)),
+        (LOOK_UP, text(1), Some(1)),
+    ] {
+        let found = version_of(&mut registry, line, &body);
+        assert_eq!(found, version, "{line} {body}");
+    }
+
+    // Now both forms have importers.
+    let found = version_of(
+        &mut registry,
+        "POST /subjects/m.proto",
+        &protobuf(WITH_ENTRY),
+    );
+    assert_eq!(found, Some(1));
+}
+
+#[test]
+fn an_import_whose_own_import_has_changed_is_another_file() {
+    let middle = "syntax = 'proto3'; import 'n.proto'; message M { N n = 1; }";
+
+    let mut registry = Registry::default();
+    for (version, fields) in [(1, ""), (2, "bool b = 1;")] {
+        let inner = protobuf(&format!("syntax = 'proto3'; message N {{ {fields} }}"));
+        let middle = importing(protobuf(middle), "n.proto", version);
+
+        for (file, body) in [("n.proto", inner), ("m.proto", middle)] {
+            let line = format!("POST /subjects/{file}/versions");
+            registry.send(&line, &body).unwrap();
+        }
+    }
+
+    let text = |version| importing(protobuf(IMPORTER), "m.proto", version);
+    registry
+        .send("POST /subjects/a/versions", &text(1))
+        .unwrap();
+
+    assert_eq!(registry.send("POST /subjects/a", &text(2)), Err(40403));
+}
+
+#[test]
+fn only_an_importer_of_a_former_registry_ignores_the_custom_options_of_its_import() {
+    let [marked, plain] = ["[(personal) = true]", ""].map(|it| protobuf(&with_options(it)));
+    let importer = importing(protobuf(IMPORTER), "m.proto", 2);
+
+    for (is_inherited, expected) in [(true, 1), (false, 2)] {
+        let mut registry = Registry::default();
+        let versions = [
+            ("m.proto", 1, &marked),
+            ("m.proto", 2, &plain),
+            ("a", 1, &importer),
+        ];
+
+        for (id, (subject, version, body)) in (1..).zip(versions) {
+            if is_inherited {
+                let key = json!({"keytype": "SCHEMA", "subject": subject, "version": version, "magic": 1});
+                let mut value = body.clone();
+                value["subject"] = json!(subject);
+                value["version"] = json!(version);
+                value["id"] = json!(id);
+                registry.append_foreign(&key.to_string(), Some(value));
+            } else {
+                let line = format!("POST /subjects/{subject}/versions");
+                registry.send(&line, body).unwrap();
+            }
+        }
+
+        let body = descriptor_of_importer(&mut registry, 1);
+        let found = version_of(&mut registry, "POST /subjects/a/versions", &body);
+        assert_eq!(found, Some(expected));
+    }
+}
+
+#[test]
+fn a_variant_is_compared_beside_an_older_version_only_without_its_original() {
+    const REGISTER: &str = "POST /subjects/a/versions";
+    let with = |field: &str| WITH_MAP.replace("a = 1;", &format!("a = 1; {field}"));
+
+    for (third, expected) in [
+        // The variant is of version 2, which is deleted.
+        (None, Err(409)),
+        // Version 3 has dropped the field, and version 2 is live.
+        (Some(with("bool c = 3;")), Ok(())),
+    ] {
+        let mut registry = Registry::default();
+        for file in [with(""), with("string b = 2;")].iter().chain(&third) {
+            registry.send(REGISTER, &protobuf(file)).unwrap();
+        }
+
+        let variant = descriptor(&with("string b = 2;"));
+        registry.send(REGISTER, &variant).unwrap();
+
+        if third.is_none() {
+            registry.call("DELETE /subjects/a/versions/2").unwrap();
+        }
+
+        let answer = registry.send(REGISTER, &protobuf(&with("int64 b = 2;")));
+        assert_eq!(answer.map(drop), expected);
+    }
+}
+
+fn with_options(options: &str) -> String {
+    format!(
+        "syntax = 'proto3'; import 'google/protobuf/descriptor.proto';
+         extend google.protobuf.FieldOptions {{ bool personal = 50001; }} message M {{ bool a = 1 {options}; }}"
+    )
+}
+
 #[test]
 fn custom_options_do_not_hide_a_schema() {
-    let file = |options: &str| {
-        format!(
-            "syntax = 'proto3'; import 'google/protobuf/descriptor.proto';
-             extend google.protobuf.FieldOptions {{ bool personal = 50001; }} message M {{ bool a = 1 {options}; }}"
-        )
-    };
-    let [plain, marked] = ["", "[(personal) = true]"].map(file);
+    let [plain, marked] = ["", "[(personal) = true]"].map(with_options);
 
     let mut registry = taken_over_with(&plain);
     for (line, body, version) in [
