@@ -23,6 +23,8 @@ mod validation;
 
 pub use dohle_protobuf_wire as wire;
 
+use std::collections::BTreeSet;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
@@ -123,21 +125,18 @@ impl Schema {
         self.with_references(Style::Lookup)
     }
 
-    /// The schema's own file in a style, and the lookup texts of its references.
+    /// The schema's own file in a style, and the names of its references.
     fn with_references(&self, style: Style) -> String {
         // Some clients register Google's files as references, and others rely on the built-in ones.
-        let is_referenced = |file: &usize| built_in::text(&self.files[*file].name).is_none();
-        let mut references: Vec<usize> = (OWN_FILE + 1..self.files.len())
-            .filter(is_referenced)
+        let names: BTreeSet<&str> = self.files[OWN_FILE + 1..]
+            .iter()
+            .map(|file| file.name.as_str())
+            .filter(|name| built_in::text(name).is_none())
             .collect();
-        references.sort_by_key(|file| &self.files[*file].name);
 
-        let mut texts = vec![printer::print(self, OWN_FILE, style)];
-        for file in references {
-            texts.push(printer::print(self, file, Style::Lookup));
-        }
-
-        texts.join("\0")
+        let own = printer::print(self, OWN_FILE, style);
+        let parts: Vec<&str> = [own.as_str()].into_iter().chain(names).collect();
+        parts.join("\0")
     }
 
     /// The `FileDescriptorProto` in Base64, which clients ask for with `format=serialized`.

@@ -125,7 +125,8 @@ impl Schema {
     }
 
     /// A text that two schemas share if a lookup within a subject treats them as the same, although their canonical
-    /// texts differ. It covers the references.
+    /// texts differ. It covers the references, but of Protobuf's only the names: several versions may be forms of one
+    /// file, which only the registry can tell.
     #[must_use]
     pub fn lookup_text(&self) -> String {
         match self {

@@ -5,7 +5,7 @@ use dohle_schemas::{Effort, Incompatibility, Schema, TooComplex};
 use serde_json::json;
 
 use super::candidate::Candidate;
-use super::forms::has_live_original;
+use super::forms::original_of;
 use super::reading::{self, Filter};
 use super::{ApiRequest, Decided, settings};
 use crate::error::{ApiError, Code};
@@ -107,7 +107,7 @@ pub(super) fn problems(
     let older: Vec<Entry<'_>> = match against {
         Some(entry) => vec![entry],
         None if level.is_transitive => state.live_versions(subject).rev().collect(),
-        None => latest_and_later(state, subject),
+        None => latest_and_newer(state, subject),
     };
 
     let mut effort = Effort::default();
@@ -136,17 +136,23 @@ pub(super) fn problems(
     Ok(Vec::new())
 }
 
-/// The latest version, and the later variants whose original is deleted, because their producers go on writing.
-fn latest_and_later<'a>(state: &'a State, subject: &Subject) -> Vec<Entry<'a>> {
+/// The latest version, and before it a live variant of a newer one that is deleted, because its producers go on writing.
+fn latest_and_newer<'a>(state: &'a State, subject: &Subject) -> Vec<Entry<'a>> {
     let Some(latest) = state.latest(subject) else {
         return Vec::new();
     };
 
+    // A variant is as old as its original, however late its producer has started.
+    let rank = |entry: &Entry<'_>| match entry.version.is_variant {
+        true => original_of(state, *entry).unwrap_or(*entry).number,
+        false => entry.number,
+    };
+
     state
         .live_versions(subject)
-        .rev()
-        .take_while(|entry| entry.number > latest.number)
-        .filter(|variant| !has_live_original(state, *variant))
+        .max_by_key(rank)
+        .filter(|newest| rank(newest) > rank(&latest))
+        .into_iter()
         .chain([latest])
         .collect()
 }

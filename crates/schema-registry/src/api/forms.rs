@@ -58,15 +58,15 @@ pub(super) fn have_same_imports(
     true
 }
 
-/// Whether the version of which `variant` is another form is still live.
-pub(super) fn has_live_original(state: &State, variant: Entry<'_>) -> bool {
+/// The newest version of which `variant` is another form. It may be softly deleted.
+pub(super) fn original_of<'a>(state: &'a State, variant: Entry<'_>) -> Option<Entry<'a>> {
     let subject = variant.subject;
     let content = &variant.version.schema.content;
     let form = LookupForm::Folded;
 
-    state.live_versions(subject).any(|entry| {
+    state.versions(subject).rev().find(|entry| {
         !entry.version.is_variant
-            && have_same_text(state, variant, entry, form)
+            && have_same_text(state, variant, *entry, form)
             && have_same_imports(state, subject, content, &entry.version.schema.content, form)
     })
 }

@@ -169,10 +169,6 @@ fn imported_messages_are_compared_apart_from_their_package() {
         findings(&schema("v1", "string"), &schema("v1", "int32")),
         "FIELD_SCALAR_KIND_CHANGED A.n"
     );
-    assert_ne!(
-        schema("v1", "string").lookup_text(),
-        schema("v1", "int32").lookup_text()
-    );
 }
 
 #[test]

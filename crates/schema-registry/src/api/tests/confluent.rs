@@ -513,6 +513,36 @@ fn an_importer_is_found_with_any_form_of_its_import() {
 }
 
 #[test]
+fn an_importer_is_found_if_it_reaches_a_file_in_two_forms() {
+    let middle = "syntax = 'proto3'; import 'm.proto'; message N { M m = 1; }";
+    let importer = |dot: &str, version: i32| {
+        let mut body = protobuf(&format!(
+            "syntax = 'proto3'; import 'm.proto'; import 'n.proto'; message O {{ {dot}M m = 1; N n = 2; }}"
+        ));
+        body["references"] = json!([
+            {"name": "m.proto", "subject": "m.proto", "version": version},
+            {"name": "n.proto", "subject": "n.proto", "version": 1},
+        ]);
+        body
+    };
+
+    let mut registry = Registry::default();
+    for (subject, body) in [
+        ("m.proto", protobuf(WITH_MAP)),
+        ("n.proto", importing(protobuf(middle), "m.proto", 1)),
+        ("a", importer("", 1)),
+        ("m.proto", protobuf(MAP_LAST)),
+    ] {
+        let line = format!("POST /subjects/{subject}/versions");
+        registry.send(&line, &body).unwrap();
+    }
+
+    // A descriptor has qualified names, so its text is not the stored one.
+    let found = version_of(&mut registry, "POST /subjects/a", &importer(".", 2));
+    assert_eq!(found, Some(1));
+}
+
+#[test]
 fn an_import_whose_own_import_has_changed_is_another_file() {
     let middle = "syntax = 'proto3'; import 'n.proto'; message M { N n = 1; }";
 
@@ -562,6 +592,11 @@ fn only_an_importer_of_a_former_registry_ignores_the_custom_options_of_its_impor
             }
         }
 
+        let with_own_option = protobuf(&IMPORTER.replace("= 1;", "= 1 [(personal) = true];"));
+        let body = importing(with_own_option, "m.proto", 1);
+        let found = version_of(&mut registry, "POST /subjects/a", &body);
+        assert_eq!(found, is_inherited.then_some(1));
+
         let body = descriptor_of_importer(&mut registry, 1);
         let found = version_of(&mut registry, "POST /subjects/a/versions", &body);
         assert_eq!(found, Some(expected));
@@ -569,30 +604,34 @@ fn only_an_importer_of_a_former_registry_ignores_the_custom_options_of_its_impor
 }
 
 #[test]
-fn a_variant_is_compared_beside_an_older_version_only_without_its_original() {
+fn a_variant_is_compared_in_the_place_of_its_original() {
     const REGISTER: &str = "POST /subjects/a/versions";
+    const STRING: &str = "string b = 2;";
     let with = |field: &str| WITH_MAP.replace("a = 1;", &format!("a = 1; {field}"));
 
-    for (third, expected) in [
-        // The variant is of version 2, which is deleted.
-        (None, Err(409)),
-        // Version 3 has dropped the field, and version 2 is live.
-        (Some(with("bool c = 3;")), Ok(())),
+    for (originals, variants, deleted, expected) in [
+        (["", STRING], &[STRING][..], &[2][..], Err(409)),
+        (["", STRING], &[STRING, ""], &[1, 2], Err(409)),
+        // The latest version has dropped the field.
+        ([STRING, ""], &[STRING], &[], Ok(())),
+        ([STRING, ""], &[STRING], &[1], Ok(())),
     ] {
         let mut registry = Registry::default();
-        for file in [with(""), with("string b = 2;")].iter().chain(&third) {
-            registry.send(REGISTER, &protobuf(file)).unwrap();
+        for field in originals {
+            registry.send(REGISTER, &protobuf(&with(field))).unwrap();
         }
 
-        let variant = descriptor(&with("string b = 2;"));
-        registry.send(REGISTER, &variant).unwrap();
+        for field in variants {
+            registry.send(REGISTER, &descriptor(&with(field))).unwrap();
+        }
 
-        if third.is_none() {
-            registry.call("DELETE /subjects/a/versions/2").unwrap();
+        for version in deleted {
+            let line = format!("DELETE /subjects/a/versions/{version}");
+            registry.call(&line).unwrap();
         }
 
         let answer = registry.send(REGISTER, &protobuf(&with("int64 b = 2;")));
-        assert_eq!(answer.map(drop), expected);
+        assert_eq!(answer.map(drop), expected, "{originals:?} {deleted:?}");
     }
 }
 
