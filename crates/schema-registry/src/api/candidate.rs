@@ -287,8 +287,10 @@ impl Candidate {
             self.choose(state, equal, form, moves)
         };
 
-        self.related(state, subject, filter)
-            .find(has_same_text)
+        let same_text = newest_first(state, subject, filter).filter(has_same_text);
+
+        self.related(state, subject, same_text)
+            .next()
             .or_else(|| with_text(self.schema.lookup_text()))
             .or_else(|| with_text(self.sorted(state, subject)?.lookup_text()))
             .or_else(|| self.find_as_import(state, subject, filter))
@@ -431,31 +433,27 @@ impl Candidate {
         text: &str,
     ) -> impl Iterator<Item = Entry<'a>> {
         let own = Some(digest(text.as_bytes()));
-        self.related(state, subject, filter)
+        self.related(state, subject, newest_first(state, subject, filter))
             .filter(move |entry| lookup_digest(state, *entry, form) == own)
     }
 
-    /// The versions that agree in all but the text, the newest first. Those that refer to other forms of the imported
-    /// files follow the rest.
+    /// Those of `versions` that agree in all but the text. Those that refer to other forms of the imported files come
+    /// last, because finding them parses each version of these files.
     fn related<'a>(
         &self,
         state: &'a State,
         subject: &Subject,
-        filter: Filter,
+        versions: impl Iterator<Item = Entry<'a>>,
     ) -> impl Iterator<Item = Entry<'a>> {
-        let versions = move || {
-            let newest_first = state.versions(subject).rev();
-            newest_first.filter(move |entry| {
-                filter.includes(entry.version) && self.has_type_and_metadata_of(*entry)
-            })
-        };
+        let (exact, others): (Vec<_>, Vec<_>) = versions
+            .filter(|entry| self.has_type_and_metadata_of(*entry))
+            .partition(|entry| self.has_references_of(subject, *entry));
 
-        let exact = versions().filter(move |entry| self.has_references_of(subject, *entry));
-        let others = versions().filter(move |entry| {
-            !self.has_references_of(subject, *entry) && self.has_imports_of(state, subject, *entry)
-        });
+        let others = others
+            .into_iter()
+            .filter(move |entry| self.has_imports_of(state, subject, *entry));
 
-        exact.chain(others)
+        exact.into_iter().chain(others)
     }
 
     fn folded_lookup_text(&self, state: &State, subject: &Subject) -> Option<String> {
@@ -520,6 +518,15 @@ impl Candidate {
         let stored = &entry.version.schema.content;
         have_same_imports(state, subject, &self.content, stored, form)
     }
+}
+
+fn newest_first<'a>(
+    state: &'a State,
+    subject: &Subject,
+    filter: Filter,
+) -> impl Iterator<Item = Entry<'a>> {
+    let versions = state.versions(subject).rev();
+    versions.filter(move |entry| filter.includes(entry.version))
 }
 
 /// Whether the sender of a Protobuf schema counts the entries of maps that it declares among its messages.
