@@ -976,7 +976,7 @@ fn broker_that_is_cut_off_from_the_controller_takes_no_renewed_token_for_a_copys
 fn voter_that_is_catching_up_takes_no_renewed_token_for_a_copys() {
     let layout = Layout {
         controllers: 3,
-        properties: "controller.quorum.fetch.timeout.ms=10000",
+        properties: "controller.quorum.fetch.timeout.ms=10000\nbroker.session.timeout.ms=10000\n",
         ..LAYOUT
     };
 
@@ -993,8 +993,15 @@ fn voter_that_is_catching_up_takes_no_renewed_token_for_a_copys() {
         let problem = async || site.bucket_status(2, None).await.problem;
         wait_for(problem, Option::is_some).await;
 
+        // The voter needs several requests for this backlog, and a slow sync for each.
+        for partition in 0..100 {
+            let replicas = vec![format!("{partition}:9"); 5000].join(",");
+            let settings = [("leader.replication.throttled.replicas", replicas.as_str())];
+            site.configure(PARTITION.0, &settings).await;
+        }
+
         let slow = Pace {
-            sync: Duration::from_secs(7),
+            sync: Duration::from_secs(4),
             ..Pace::default()
         };
         site.world().set_pace(2, slow);
