@@ -136,7 +136,7 @@ pub(super) fn problems(
     Ok(Vec::new())
 }
 
-/// The latest version, and before it a live variant of a newer one that is deleted, because its producers go on writing.
+/// The latest version, and first a live variant of a newer one that is deleted, because its producers go on writing.
 fn latest_and_newer<'a>(state: &'a State, subject: &Subject) -> Vec<Entry<'a>> {
     let Some(latest) = state.latest(subject) else {
         return Vec::new();
