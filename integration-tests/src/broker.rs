@@ -56,11 +56,15 @@ impl BrokerOptions {
 
     /// The programs that prepare the broker's process.
     fn wrapper(&self) -> Vec<String> {
+        // A child inherits the pipes of all librdkafka clients in this process, which would count towards its limit.
+        let close_inherited =
+            r#"for fd in $(ls /dev/fd); do [ "$fd" -le 2 ] || eval "exec $fd>&-"; done"#;
+
         let limit = |max| {
             [
-                "sh".to_owned(),
+                "bash".to_owned(),
                 "-c".to_owned(),
-                format!("ulimit -n {max} && exec \"$0\" \"$@\""),
+                format!("{close_inherited}; ulimit -n {max} && exec \"$0\" \"$@\""),
             ]
         };
 
