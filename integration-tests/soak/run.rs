@@ -11,7 +11,7 @@ use dohle_integration_tests::process::said;
 
 use crate::audit::{Audit, Behind, Marks};
 use crate::clients::{Clients, Programs};
-use crate::cluster::{Cluster, Equipment, NODES};
+use crate::cluster::{Cluster, ELDER, Equipment, NODES};
 use crate::dice::Dice;
 use crate::faults::Kind;
 use crate::gauges::Gauges;
@@ -357,6 +357,7 @@ impl Run {
     /// Fails if a node has logged an error or has exited, unless the fault explains that.
     fn read_logs(&mut self) -> Result<()> {
         let fault = self.fault.as_ref().map(|(kind, _)| *kind);
+        let this_build = self.cluster.nodes[ELDER].program.clone();
         let mut problems = Vec::new();
         let of_cluster = self
             .cluster
@@ -372,8 +373,13 @@ impl Run {
             let lines = node.take_log();
             logs::append(&self.out, &name, &lines)?;
 
+            let has_this_build = matches!(
+                (&node.program, &this_build),
+                (Program::Dohle(own), Program::Dohle(this)) if own == this
+            );
             let errors = lines
                 .iter()
+                .filter(|line| has_this_build || !logs::is_false_alarm(line))
                 .filter(|line| logs::is_unexplained(line, fault));
             problems.extend(
                 errors.map(|line| format!("{name} has logged an unexplained error: {line}")),
