@@ -2,13 +2,23 @@
 
 import os
 import re
-import shutil
 import urllib.request
 from pathlib import Path
 
 import manual
 import pytest
-from engine import GRACE_SECONDS, PATIENCE_SECONDS, containers, inspect, log_of, run, shell, stop_cleanly, wait_for
+from engine import (
+    CHECKOUT,
+    GRACE_SECONDS,
+    PATIENCE_SECONDS,
+    containers,
+    inspect,
+    log_of,
+    run,
+    shell,
+    stop_cleanly,
+    wait_for,
+)
 from records import Records
 
 ONE_NODE = "One node with Docker Compose"
@@ -97,10 +107,11 @@ def earlier_image(tmp_path_factory: pytest.TempPathFactory) -> str:
     if not binary:
         pytest.skip("the upgrade needs the binary of an earlier release: run `make test-image-upgrade`")
 
-    context = tmp_path_factory.mktemp("earlier")
-    shutil.copy(binary, context / "dohle")
-    (context / "Dockerfile").write_text("FROM dohle\nCOPY --chown=1000:0 dohle /usr/bin/dohle\n")
-    run("docker", "build", "--tag", "dohle:earlier", context)
+    # That binary may need libraries that the present image lacks.
+    packages = tmp_path_factory.mktemp("earlier")
+    run(CHECKOUT / "scripts" / "package", binary, packages, "container")
+
+    run("docker", "build", "--tag", "dohle:earlier", "--file", "Containerfile", ".", folder=packages / "container")
     return "dohle:earlier"
 
 
