@@ -101,6 +101,13 @@ impl Schema {
             .then(|| printer::print(self, OWN_FILE, Style::Source))
     }
 
+    /// Whether the schema declares the entry of a map, which no file does that `protoc` has read.
+    #[must_use]
+    pub fn declares_entry(&self) -> bool {
+        let mut own = self.messages.iter().filter(|it| it.file == OWN_FILE);
+        own.any(|it| it.is_map_entry && !it.is_implicit)
+    }
+
     /// Whether the schema declares the entry of a map before another message, as serializers send it.
     #[must_use]
     pub fn declares_shifting_entry(&self) -> bool {

@@ -79,6 +79,7 @@ pub(super) struct Candidate {
     is_folded: bool,
     /// Whether the sender only asks for the version, and registers nothing.
     is_looked_up: bool,
+    client: ClientFamily,
 }
 
 impl Candidate {
@@ -187,6 +188,7 @@ impl Candidate {
             unfolded,
             is_folded,
             is_looked_up: false,
+            client: request.client,
         })
     }
 
@@ -200,8 +202,8 @@ impl Candidate {
 
     /// Confluent's lookup finds a text wherever its messages stand, and Java looks up what it has printed anew. But a
     /// producer that counts in a descriptor would write indexes that mean other messages.
-    pub(super) fn moves_in_lookup(&self, request: &ApiRequest) -> Moves {
-        if self.is_descriptor && request.client != ClientFamily::JavaScript {
+    pub(super) fn moves_in_lookup(&self) -> Moves {
+        if self.is_descriptor && self.client != ClientFamily::JavaScript {
             Moves::Differ
         } else {
             Moves::Match
@@ -210,11 +212,11 @@ impl Candidate {
 
     /// A move makes a new version, unless the sender's printer may have made it. That would replace the order of the
     /// sender's own file by an ambiguous one.
-    pub(super) fn moves_in_registration(&self, request: &ApiRequest) -> Moves {
+    pub(super) fn moves_in_registration(&self) -> Moves {
         let is_ambiguous =
             matches!(&self.schema, Schema::Protobuf(model) if model.has_ambiguous_index());
 
-        let prints_fields_first = matches!(request.client, ClientFamily::Java | ClientFamily::Go);
+        let prints_fields_first = matches!(self.client, ClientFamily::Java | ClientFamily::Go);
 
         if is_ambiguous && prints_fields_first {
             Moves::Match
@@ -293,7 +295,7 @@ impl Candidate {
             .next()
             .or_else(|| with_text(self.schema.lookup_text()))
             .or_else(|| with_text(self.sorted(state, subject)?.lookup_text()))
-            .or_else(|| self.find_as_import(state, subject, filter))
+            .or_else(|| self.find_in_any_form(state, subject, filter))
     }
 
     /// The version that only Confluent's registry would take for this schema, because it changes descriptors.
@@ -362,23 +364,32 @@ impl Candidate {
         }
     }
 
-    /// The version that a serializer means if it sends a file that its own one imports. It does so in the subject that
-    /// is named after the file, and only to refer to the version. No record has these indexes, so they do not count.
-    fn find_as_import<'a>(
+    /// Whether the sender writes no records with the indexes of the Protobuf schema that it has sent.
+    fn has_unused_indexes(&self, subject: &Subject) -> bool {
+        let Schema::Protobuf(model) = &self.schema else {
+            return false;
+        };
+
+        // A serializer sends a file that its own one imports to the subject with that name, and only to refer to it.
+        let is_import = subject.name().ends_with(".proto");
+
+        if model.has_ambiguous_index() {
+            // Go prints all fields first, and counts in its descriptor, which another serializer may have registered.
+            is_import || self.client == ClientFamily::Go
+        } else {
+            // A text with `map<>` may be the mended file.
+            is_import && (self.is_descriptor || model.declares_entry())
+        }
+    }
+
+    /// The version that is the same file with any indexes, if [those of this schema](Self::has_unused_indexes) do not count.
+    fn find_in_any_form<'a>(
         &self,
         state: &'a State,
         subject: &Subject,
         filter: Filter,
     ) -> Option<Entry<'a>> {
-        let Schema::Protobuf(model) = &self.schema else {
-            return None;
-        };
-        if !subject.name().ends_with(".proto") {
-            return None;
-        }
-
-        // A text without such messages may be the mended file.
-        if !self.is_made_by_serializer() && !model.has_ambiguous_index() {
+        if !self.has_unused_indexes(subject) {
             return None;
         }
 

@@ -21,7 +21,7 @@ pub(super) fn look_up(state: &State, request: &ApiRequest, subject: &Subject) ->
         reading::find(state, subject, "latest", filter)?;
 
         let candidate = Candidate::of(state, request, subject)?.for_lookup();
-        let moves = candidate.moves_in_lookup(request);
+        let moves = candidate.moves_in_lookup();
         candidate
             .find(state, subject, filter, moves)
             .or_else(|| candidate.find_as_confluent(state, subject, filter, moves))
@@ -39,7 +39,7 @@ pub(super) fn register(state: &State, request: &ApiRequest, subject: &Subject) -
     }
 
     let candidate = Candidate::of(state, request, subject)?;
-    let moves = candidate.moves_in_registration(request);
+    let moves = candidate.moves_in_registration();
     let mode = modes::effective(state, subject);
 
     // The producers of a former registry keep their ids. Elsewhere, a new option must not be dropped in silence.
@@ -63,6 +63,13 @@ pub(super) fn register(state: &State, request: &ApiRequest, subject: &Subject) -
     }
 
     modes::check_writable(state, subject)?;
+
+    // A descriptor lacks the options that nothing declares, so that of an old version could become the latest one.
+    if request.flag("onlyVariant")? && candidate.original(state, subject).is_none() {
+        return Err(Code::NotPermitted.because(format!(
+            "The schema is no variant of a live version of {subject}, so onlyVariant=true refuses it."
+        )));
+    }
 
     let formatted = reading::formatted_text(request, &candidate.content, || {
         Dependencies::of(state, subject, &candidate.content)?.parse(

@@ -31,7 +31,7 @@ pub(super) enum Style {
     /// Normalized, and every map is a `map<>`, even if that changes indexes.
     Folded,
     /// Normalized, and ignores the places of groups and of `map<>` fields, and the order of enums, which other
-    /// registries do not keep.
+    /// registries do not keep. It also ignores the order of adjacent entries of maps, which normalizing has changed.
     Lookup,
     /// Like `Lookup`, without what Confluent's registry drops from a descriptor.
     Reduced,
@@ -208,6 +208,18 @@ impl<'a> Printer<'a> {
     }
 
     fn pending_messages(&self, scope: &Scope) -> PendingMessages {
+        let messages = &self.schema.messages;
+        let mut ids = scope.messages.clone();
+        ids.retain(|id| !self.is_inline(&messages[*id]));
+
+        if self.style.is_for_lookup() {
+            let are_entries =
+                |a: &usize, b: &usize| messages[*a].is_map_entry && messages[*b].is_map_entry;
+            for entries in ids.chunk_by_mut(are_entries) {
+                entries.sort_by_key(|id| &messages[*id].full_name);
+            }
+        }
+
         PendingMessages {
             places: scope
                 .messages
@@ -215,12 +227,7 @@ impl<'a> Printer<'a> {
                 .enumerate()
                 .map(|(place, id)| (*id, place))
                 .collect(),
-            ids: scope
-                .messages
-                .iter()
-                .copied()
-                .filter(|id| !self.is_inline(&self.schema.messages[*id]))
-                .collect(),
+            ids: ids.into(),
         }
     }
 

@@ -132,6 +132,99 @@ fn a_variant_does_not_become_the_latest_version() {
     }
 }
 
+/// Does for a version of `a` what the loop in the release notes does. Returns the variant's number, or an error code.
+fn register_variant(registry: &mut Registry, version: i32) -> Result<i64, u16> {
+    let line = format!("GET /subjects/a/versions/{version}?format=serialized");
+    let stored = registry.call(&line).unwrap();
+
+    let body = protobuf(stored["schema"].as_str().unwrap());
+    let answer = registry.send("POST /subjects/a/versions?onlyVariant=true", &body)?;
+    Ok(answer["version"].as_i64().unwrap())
+}
+
+#[test]
+fn an_operator_registers_the_variant_that_serializers_look_up() {
+    const REGISTER: &str = "POST /subjects/a/versions";
+
+    let mut registry = Registry::default();
+    registry.send(REGISTER, &protobuf(WITH_MAP)).unwrap();
+
+    // The loop may run again, and then meets the variant, too.
+    for version in [1, 1, 2] {
+        assert_eq!(register_variant(&mut registry, version), Ok(2));
+    }
+
+    registry
+        .send("PUT /mode", &json!({"mode": "READONLY"}))
+        .unwrap();
+
+    for line in ["POST /subjects/a", REGISTER] {
+        for body in [descriptor(WITH_MAP), protobuf(WITH_ENTRY)] {
+            let found = version_of(&mut registry, line, &body);
+            assert_eq!(found, Some(2), "{line} {body}");
+        }
+    }
+}
+
+#[test]
+fn an_operator_who_asks_for_a_variant_never_gets_a_new_latest_version() {
+    let mut registry = Registry::default();
+    let file = WITH_MAP.replace("a = 1;", "a = 1 [(undeclared) = true];");
+    registry
+        .send("POST /subjects/a/versions", &protobuf(&file))
+        .unwrap();
+
+    assert_eq!(register_variant(&mut registry, 1), Err(42205));
+    assert_eq!(registry.call("GET /subjects/a/versions"), Ok(json!([1])));
+}
+
+#[test]
+fn the_order_of_adjacent_maps_does_not_hide_a_variant() {
+    let file = "syntax = 'proto3'; message M { map<bool, bool> b = 2; map<bool, bool> a = 1; message Paid {} }";
+    let mut registry = Registry::default();
+    registry
+        .send("POST /subjects/a/versions?normalize=true", &protobuf(file))
+        .unwrap();
+    register_variant(&mut registry, 1).unwrap();
+
+    let found = version_of(&mut registry, "POST /subjects/a", &descriptor(file));
+    assert_eq!(found, Some(2));
+}
+
+#[test]
+fn go_gets_the_version_of_a_serializer_that_counts_as_it_does() {
+    let file = "syntax = 'proto3'; message M { map<bool, bool> a = 1; message Paid {} map<bool, bool> b = 2; }";
+    let printed = "syntax = 'proto3'; message M { map<bool, bool> a = 1; map<bool, bool> b = 2; message Paid {} }";
+    let mut registry = Registry::default();
+    registry
+        .send("POST /subjects/a/versions", &descriptor(file))
+        .unwrap();
+
+    for path in ["/subjects/a", "/subjects/a/versions"] {
+        let header = ("user-agent", "Go-http-client/1.1");
+        let answer = answer_with(&registry, header, path, &protobuf(printed));
+        assert_eq!(answer["version"], 1, "{path}");
+
+        let read = model(answer["schema"].as_str().unwrap());
+        assert!(read.has_indexes_of(&model(file)), "{path}");
+    }
+}
+
+#[test]
+fn java_finds_an_import_that_go_has_printed_with_its_fields_first() {
+    let of_java = "syntax = 'proto3'; message M { repeated AEntry a = 1; message Paid {}
+        message AEntry { option map_entry = true; bool key = 1; bool value = 2; } }";
+    let path = "/subjects/m.proto/versions";
+    let mut registry = Registry::default();
+    registry
+        .send(&format!("POST {path}"), &protobuf(WITH_MAP))
+        .unwrap();
+
+    let header = ("user-agent", "Java/17");
+    let answer = answer_with(&registry, header, path, &protobuf(of_java));
+    assert_eq!(answer["version"], 1);
+}
+
 #[test]
 fn the_producer_of_an_old_version_gets_its_variant_and_changes_nothing_else() {
     const REGISTER: &str = "POST /subjects/a/versions";
