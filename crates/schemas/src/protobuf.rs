@@ -94,7 +94,8 @@ impl Schema {
     }
 
     /// The canonical text with a `map<>` for each map, because parsers like `protoc` refuse a declared entry. `None` if
-    /// the canonical text has none. Check [its indexes](Self::has_indexes_of), which depend on the order of the fields.
+    /// the canonical text has none. Check [its indexes](Self::has_indexes_of), because a text cannot have every order
+    /// of a descriptor.
     #[must_use]
     pub fn source_text(&self) -> Option<String> {
         self.declares_shifting_entry()

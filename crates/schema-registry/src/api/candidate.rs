@@ -149,22 +149,25 @@ impl Candidate {
         let is_descriptor = matches!(&schema, Schema::Protobuf(model) if model.is_descriptor());
         let mut original_text = content.text.clone();
         let mut unfolded = None;
-        let mut is_folded = false;
+        let mut source_text = None;
 
         if let Schema::Protobuf(model) = &schema
             && !counts_entries(request, is_descriptor)?
             && let Some(folded) = model.folded_text()
         {
             unfolded = is_descriptor.then(|| model.reduced_lookup_text());
+            source_text = model.source_text();
             schema = dependencies.parse(&content.type_name, &folded, Strictness::Stored)?;
             original_text = folded;
-            is_folded = true;
         }
 
+        let is_folded = source_text.is_some();
+
+        // Folding sorts the maps, but Go's consumer counts them in the stored text.
         let text = if is_normalized {
             schema.normalized_text()
         } else {
-            schema.canonical_text()
+            source_text.unwrap_or_else(|| schema.canonical_text())
         };
 
         if is_normalized {
@@ -213,12 +216,9 @@ impl Candidate {
     /// A move makes a new version, unless the sender's printer may have made it. That would replace the order of the
     /// sender's own file by an ambiguous one.
     pub(super) fn moves_in_registration(&self) -> Moves {
-        let is_ambiguous =
-            matches!(&self.schema, Schema::Protobuf(model) if model.has_ambiguous_index());
-
         let prints_fields_first = matches!(self.client, ClientFamily::Java | ClientFamily::Go);
 
-        if is_ambiguous && prints_fields_first {
+        if self.has_ambiguous_index() && prints_fields_first {
             Moves::Match
         } else {
             Moves::Differ
@@ -291,11 +291,20 @@ impl Candidate {
 
         let same_text = newest_first(state, subject, filter).filter(has_same_text);
 
-        self.related(state, subject, same_text)
+        let found = self
+            .related(state, subject, same_text)
             .next()
             .or_else(|| with_text(self.schema.lookup_text()))
             .or_else(|| with_text(self.sorted(state, subject)?.lookup_text()))
-            .or_else(|| self.find_in_any_form(state, subject, filter))
+            .or_else(|| self.find_as_import(state, subject, filter));
+
+        // A later form of the file must not change what the indexes of an unchanged producer mean.
+        let is_inherited = found.is_some_and(|entry| state.is_inherited(entry.version));
+        if self.hides_its_indexes(subject) && !is_inherited {
+            return self.find_first_form(state, subject, filter).or(found);
+        }
+
+        found
     }
 
     /// The version that only Confluent's registry would take for this schema, because it changes descriptors.
@@ -364,32 +373,52 @@ impl Candidate {
         }
     }
 
-    /// Whether the sender writes no records with the indexes of the Protobuf schema that it has sent.
-    fn has_unused_indexes(&self, subject: &Subject) -> bool {
-        let Schema::Protobuf(model) = &self.schema else {
-            return false;
-        };
-
-        // A serializer sends a file that its own one imports to the subject with that name, and only to refer to it.
-        let is_import = subject.name().ends_with(".proto");
-
-        if model.has_ambiguous_index() {
-            // Go prints all fields first, and counts in its descriptor, which another serializer may have registered.
-            is_import || self.client == ClientFamily::Go
-        } else {
-            // A text with `map<>` may be the mended file.
-            is_import && (self.is_descriptor || model.declares_entry())
-        }
+    /// Whether this is a text of Go's serializer, which prints all fields first but counts in its descriptor.
+    fn hides_its_indexes(&self, subject: &Subject) -> bool {
+        self.client == ClientFamily::Go && self.has_ambiguous_index() && !is_import(subject)
     }
 
-    /// The version that is the same file with any indexes, if [those of this schema](Self::has_unused_indexes) do not count.
-    fn find_in_any_form<'a>(
+    fn has_ambiguous_index(&self) -> bool {
+        matches!(&self.schema, Schema::Protobuf(model) if model.has_ambiguous_index())
+    }
+
+    /// The newest version that has this file in the form in which the subject has got it first.
+    fn find_first_form<'a>(
         &self,
         state: &'a State,
         subject: &Subject,
         filter: Filter,
     ) -> Option<Entry<'a>> {
-        if !self.has_unused_indexes(subject) {
+        let text = self.folded_lookup_text(state, subject)?;
+        let forms =
+            Vec::from_iter(self.with_text(state, subject, filter, LookupForm::Folded, &text));
+
+        let oldest = forms.iter().min_by_key(|entry| entry.number)?;
+        let first_text = &oldest.version.schema.content.text;
+
+        forms
+            .iter()
+            .find(|entry| entry.version.schema.content.text == *first_text)
+            .copied()
+    }
+
+    /// The version that a serializer means if it sends a file that its own one imports. It does so only to refer to
+    /// the version. No record has these indexes, so they do not count.
+    fn find_as_import<'a>(
+        &self,
+        state: &'a State,
+        subject: &Subject,
+        filter: Filter,
+    ) -> Option<Entry<'a>> {
+        let Schema::Protobuf(model) = &self.schema else {
+            return None;
+        };
+        if !is_import(subject) {
+            return None;
+        }
+
+        // Any other text may be the mended file.
+        if !self.is_descriptor && !model.declares_entry() && !model.has_ambiguous_index() {
             return None;
         }
 
@@ -529,6 +558,11 @@ impl Candidate {
         let stored = &entry.version.schema.content;
         have_same_imports(state, subject, &self.content, stored, form)
     }
+}
+
+/// Whether a subject is named after a file, as serializers do for those that their own one imports.
+fn is_import(subject: &Subject) -> bool {
+    subject.name().ends_with(".proto")
 }
 
 fn newest_first<'a>(

@@ -245,6 +245,20 @@ impl<'a> Printer<'a> {
         fields.iter().filter_map(place).min()
     }
 
+    /// Gives maps and groups the order of their messages, which normalizing keeps while it sorts the fields.
+    fn restore_order_of_maps(&self, fields: &mut [&Field], pending: &PendingMessages) {
+        let place = |field: &Field| self.inline_place(&[field], pending);
+
+        let mut inline = fields.to_vec();
+        inline.retain(|field| place(field).is_some());
+        inline.sort_by_key(|field| place(field));
+
+        let slots = fields.iter_mut().filter(|field| place(field).is_some());
+        for (slot, field) in slots.zip(inline) {
+            *slot = field;
+        }
+    }
+
     /// Prints the messages that must precede these fields.
     fn messages_before_fields(&mut self, fields: &[&Field], pending: &mut PendingMessages) {
         let Some(place) = self.inline_place(fields, pending) else {
@@ -320,7 +334,11 @@ impl<'a> Printer<'a> {
         self.options(message.options);
         self.section();
 
-        let fields = self.sorted(&message.fields, |field| field.number);
+        let mut fields = self.sorted(&message.fields, |field| field.number);
+        if self.style == Style::Source {
+            self.restore_order_of_maps(&mut fields, &pending);
+        }
+
         self.messages_before_fields(&fields, &mut pending);
 
         let mut members = vec![Vec::new(); message.oneofs.len()];

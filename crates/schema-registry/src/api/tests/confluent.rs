@@ -191,23 +191,49 @@ fn the_order_of_adjacent_maps_does_not_hide_a_variant() {
     assert_eq!(found, Some(2));
 }
 
+/// A file whose maps are not in the order of their numbers, and have a message between them.
+const BETWEEN_MAPS: &str = "syntax = 'proto3'; message M { map<bool, bool> b = 2; message Paid {} map<bool, bool> a = 1; }";
+
 #[test]
-fn go_gets_the_version_of_a_serializer_that_counts_as_it_does() {
-    let file = "syntax = 'proto3'; message M { map<bool, bool> a = 1; message Paid {} map<bool, bool> b = 2; }";
-    let printed = "syntax = 'proto3'; message M { map<bool, bool> a = 1; map<bool, bool> b = 2; message Paid {} }";
-    let mut registry = Registry::default();
-    registry
-        .send("POST /subjects/a/versions", &descriptor(file))
-        .unwrap();
+fn go_keeps_the_first_form_of_its_file_and_reads_it_with_its_own_indexes() {
+    const REGISTER: &str = "POST /subjects/a/versions";
+    let printed = "syntax = 'proto3'; message M { map<bool, bool> b = 2; map<bool, bool> a = 1; message Paid {} }";
+    let mended = "syntax = 'proto3'; message M { message Paid {} map<bool, bool> b = 2; map<bool, bool> a = 1; }";
 
-    for path in ["/subjects/a", "/subjects/a/versions"] {
-        let header = ("user-agent", "Go-http-client/1.1");
-        let answer = answer_with(&registry, header, path, &protobuf(printed));
-        assert_eq!(answer["version"], 1, "{path}");
+    for (query, first) in [
+        ("", protobuf(BETWEEN_MAPS)),
+        ("", descriptor(BETWEEN_MAPS)),
+        ("?normalize=true", descriptor(BETWEEN_MAPS)),
+    ] {
+        let mut registry = Registry::default();
+        registry
+            .send(&format!("{REGISTER}{query}"), &first)
+            .unwrap();
 
-        let read = model(answer["schema"].as_str().unwrap());
-        assert!(read.has_indexes_of(&model(file)), "{path}");
+        for later in [&first, &protobuf(mended), &protobuf(printed)] {
+            registry.send(REGISTER, later).unwrap();
+
+            for path in ["/subjects/a", "/subjects/a/versions"] {
+                let header = ("user-agent", "Go-http-client/1.1");
+                let answer = answer_with(&registry, header, path, &protobuf(printed));
+                assert_eq!(answer["version"], 1, "{path} {query} {first} {later}");
+
+                let read = model(answer["schema"].as_str().unwrap());
+                assert!(!read.declares_entry(), "{answer}");
+                assert!(read.has_indexes_of(&model(BETWEEN_MAPS)), "{answer}");
+            }
+        }
     }
+}
+
+#[test]
+fn the_descriptor_of_javascript_is_stored_in_its_own_order() {
+    let header = ("user-agent", "axios/1.7.3");
+    let body = descriptor(BETWEEN_MAPS);
+    let answer = answer_with(&Registry::default(), header, "/subjects/a/versions", &body);
+
+    let stored = model(answer["schema"].as_str().unwrap());
+    assert!(stored.has_indexes_of(&model(BETWEEN_MAPS)), "{answer}");
 }
 
 #[test]
@@ -487,7 +513,7 @@ fn a_move_that_a_printer_has_made_is_no_change() {
 
 #[test]
 fn javascript_finds_a_file_whose_maps_are_not_in_the_order_of_their_numbers() {
-    let file = "syntax = 'proto3'; message M { map<bool, bool> b = 2; message Paid {} map<bool, bool> a = 1; }";
+    let file = BETWEEN_MAPS;
     let mut registry = Registry::default();
     registry
         .send("POST /subjects/a/versions", &protobuf(file))
