@@ -61,9 +61,10 @@ pub(crate) fn trials() -> Vec<Trial> {
 
 /// A shell with the command line `line`, in which `$0` is the binary.
 fn shell(folder: &Path, line: &str) -> Result<Command> {
-    let mut command = Command::new("sh");
+    // The suite may run under `nohup`, where `dohle dev` outlasts the processes above its parent.
+    let mut command = Command::new("env");
     command
-        .args(["-c", line])
+        .args(["--default-signal=HUP", "sh", "-c", line])
         .arg(binary()?)
         .env("TMPDIR", folder)
         .current_dir(folder);
