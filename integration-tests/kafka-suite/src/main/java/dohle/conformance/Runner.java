@@ -16,8 +16,8 @@ import org.apache.kafka.common.utils.Utils;
 
 /** Runs test classes, each in its own JVM, and cleans up after them. */
 final class Runner implements AutoCloseable {
-    /** An invocation that takes longer hangs. JUnit's own timeout would have ended it long before if possible. */
-    private static final long INVOCATION_SECONDS = 180;
+    /** An invocation that takes longer hangs. The slowest one that passes takes about 180 s, on Kafka, too. */
+    private static final long INVOCATION_SECONDS = 210;
     /** Time limit before the first invocation of a class, and between two invocations. */
     private static final long SILENCE_SECONDS = 240;
     /** How many classes a process with Kafka's nodes serves before it is replaced. */
