@@ -9,8 +9,8 @@ use crate::cache::made_once;
 use crate::checkout::package_folder;
 use crate::process::{run_to_end, spawn};
 
-/// The commit of 0.3.0, from which upgrades are tested.
-pub const PREVIOUS_RELEASE: &str = "ad76a11";
+/// The commit of 0.4.0, from which upgrades are tested.
+pub const PREVIOUS_RELEASE: &str = "8d7d964";
 
 /// The binary that `name` stands for: a file, or a commit of this repository.
 ///
