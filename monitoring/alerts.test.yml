@@ -617,3 +617,35 @@ tests:
           - exp_labels: { job: kafka, instance: a }
             exp_annotations:
               summary: "The clock of a is far from most other brokers'"
+
+  - name: CertificateExpiring
+    interval: 1m
+    input_series:
+      # It lives for an hour, and is renewed five minutes too late.
+      - series: dohle_certificate_not_before_timestamp_seconds{job="kafka",instance="a",store="short"}
+        values: 0x64 3900x5
+      - series: dohle_certificate_not_after_timestamp_seconds{job="kafka",instance="a",store="short"}
+        values: 3600x64 7500x5
+      # It lives for a year, of which two weeks are left in minute 60, and is renewed in minute 65.
+      - series: dohle_certificate_not_before_timestamp_seconds{job="kafka",instance="a",store="long"}
+        values: -30322800x64 3900x5
+      - series: dohle_certificate_not_after_timestamp_seconds{job="kafka",instance="a",store="long"}
+        values: 1213200x64 31539900x5
+    alert_rule_test:
+      - { alertname: CertificateExpiring, eval_time: 49m }
+      - { alertname: CertificateExpiring, eval_time: 66m }
+      - alertname: CertificateExpiring
+        eval_time: 51m
+        exp_alerts:
+          - exp_labels: { job: kafka, instance: a, store: short }
+            exp_annotations:
+              summary: "A certificate in short of a expires soon, or has expired: renew it"
+      - alertname: CertificateExpiring
+        eval_time: 61m
+        exp_alerts:
+          - exp_labels: { job: kafka, instance: a, store: short }
+            exp_annotations:
+              summary: "A certificate in short of a expires soon, or has expired: renew it"
+          - exp_labels: { job: kafka, instance: a, store: long }
+            exp_annotations:
+              summary: "A certificate in long of a expires soon, or has expired: renew it"

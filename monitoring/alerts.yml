@@ -198,3 +198,10 @@ groups:
         for: 5m
         annotations:
           summary: "{{ $labels.instance }} is close to its limit of open files and connections"
+      - alert: CertificateExpiring
+        # Two weeks ahead, or in the last sixth of a short life, so that an ordinary renewal comes first.
+        expr: >-
+          dohle_certificate_not_after_timestamp_seconds - time()
+          < clamp_max((dohle_certificate_not_after_timestamp_seconds - dohle_certificate_not_before_timestamp_seconds) / 6, 14 * 86400)
+        annotations:
+          summary: "A certificate in {{ $labels.store }} of {{ $labels.instance }} expires soon, or has expired: renew it"
