@@ -13,10 +13,10 @@ controller:
   quorum.bootstrap.servers: localhost:9093
   listener.names: CONTROLLER
 
-# NAME://host:port. An empty host means all interfaces.
+# NAME://host:port. Only this machine reaches `localhost`. An empty host, as in PLAINTEXT://:9092, means all interfaces.
 listeners:
-  - PLAINTEXT://:9092
-  - CONTROLLER://:9093
+  - PLAINTEXT://localhost:9092
+  - CONTROLLER://localhost:9093
 
 # The addresses that clients connect to. Replace `localhost` with a name that they can resolve, especially if the node
 # runs in a container or behind NAT. Without this setting, clients receive the local address of their connection.

@@ -59,6 +59,7 @@ fn install_and_serve() -> Result<()> {
 
     let debian_package = find(&packages, ".deb")?;
     debian_package_runs(&debian_package).context("the Debian package")?;
+    upgrade_keeps_the_settings(&debian_package).context("an upgrade of the Debian package")?;
     only_a_standalone_node_is_formatted(&debian_package)
         .context("the Debian package on a prepared machine")
 }
@@ -380,8 +381,14 @@ fn debian_package_runs(package: &Path) -> Result<()> {
 
     let notice = output("dpkg", &install)?.join(" ");
     ensure!(
-        notice.contains("all interfaces") && notice.contains("no login"),
+        notice.contains("only on this machine") && notice.contains("advertised.listeners"),
         "the installation says: {notice}"
+    );
+
+    let listeners = output("grep", &["^listeners=", "/etc/dohle/server.properties"])?;
+    ensure!(
+        listeners == ["listeners=PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093"],
+        "a new node has {listeners:?}"
     );
 
     let access = output(
@@ -423,6 +430,7 @@ fn debian_package_runs(package: &Path) -> Result<()> {
     run("dpkg", &["--purge", "dohle"])?;
     run("test", &["-e", "/var/lib/dohle/meta.properties"])
         .context("the data survives a removal")?;
+    run("test", &["!", "-e", "/etc/dohle"]).context("a purge removes the settings")?;
 
     // Data that is already there stays as it is.
     run("rm", &["-r", "/var/lib/dohle"])?;
@@ -454,13 +462,50 @@ fn debian_package_runs(package: &Path) -> Result<()> {
     stop(&mut with_released)
 }
 
+/// Up to version 0.4.0, the settings were a conffile, with listeners on all interfaces.
+fn upgrade_keeps_the_settings(package: &Path) -> Result<()> {
+    let upgrade = r#"
+        settings=/etc/dohle/server.properties
+        cd "$(mktemp -d)"
+        mkdir -p -m 755 earlier/DEBIAN earlier/etc/dohle
+        echo listeners=PLAINTEXT://:9092,CONTROLLER://:9093 >earlier$settings
+        echo $settings >earlier/DEBIAN/conffiles
+        printf '%s\n' 'Package: dohle' 'Version: 0.0.1' 'Architecture: all' >earlier/DEBIAN/control
+        dpkg-deb --build earlier
+        dpkg --install earlier.deb
+
+        printf %s "$1" >>$settings
+        cp $settings before
+        # Without input, dpkg fails if it has a question.
+        dpkg --install "$0" </dev/null
+        cmp before $settings"#;
+
+    let package = package.display().to_string();
+    for change in ["", "num.partitions=3\n"] {
+        let folder = TempDir::with_prefix("dohle-test-")?;
+        let machine = Machine::start(folder.path())?;
+        let command = machine.command(folder.path(), "sh", &["-ec", upgrade, &package, change]);
+        let notice = Running::start("dpkg", command)?
+            .succeed(PATIENCE)
+            .context(change)?
+            .output
+            .join(" ");
+        ensure!(
+            notice.contains("all interfaces") && notice.contains("no login"),
+            "the upgrade says: {notice}"
+        );
+    }
+
+    Ok(())
+}
+
 /// Provisioning tools write the settings and mount a new disk before they install the package.
 fn only_a_standalone_node_is_formatted(package: &Path) -> Result<()> {
     let common = "node.id=2\nprocess.roles=broker,controller\nlog.dirs=/var/lib/dohle\n\
                   controller.listener.names=CONTROLLER\nlisteners=PLAINTEXT://:9092,CONTROLLER://:9093\n\
                   advertised.listeners=PLAINTEXT://host2:9092,CONTROLLER://host2:9093\n";
     let install = "mkdir -p /etc/dohle /var/lib/dohle/lost+found && \
-                   printf %s \"$1\" >/etc/dohle/server.properties && dpkg --force-confold --install \"$0\"";
+                   printf %s \"$1\" >/etc/dohle/server.properties && dpkg --install \"$0\"";
 
     let package = package.display().to_string();
     for (quorum, is_standalone) in [
