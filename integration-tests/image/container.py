@@ -91,3 +91,17 @@ class Container:
         mounts = [f"--volume={mount}" for mount in self.mounts.values()]
         variables = [f"--env={name}={value}" for name, value in self.variables.items()]
         return ["--network=none", *mounts, *variables, *self.options, "dohle", *self.words]
+
+
+def certs(host: Host, names: dict[str, str]) -> tuple[Path, str]:
+    """Returns a folder with the files of `dohle certificates` under other names, and their password."""
+    made = host.folder()
+    command = Container().mount("/made", made).command("certificates --node localhost --out /made/all")
+    run("docker", "run", *command.arguments())
+
+    folder = host.folder()
+    for own, name in names.items():
+        (folder / name).write_bytes((made / "all/localhost" / own).read_bytes())
+
+    settings = (made / "all/localhost/tls.properties").read_text()
+    return folder, settings.split("ssl.keystore.password=")[1].splitlines()[0]

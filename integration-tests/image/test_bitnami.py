@@ -1,10 +1,7 @@
 """The variables and folders that only Bitnami's image has: users, certificates, and scripts for the first start."""
 
-from pathlib import Path
-
 import pytest
-from container import CREATE, Container, Host
-from engine import run
+from container import CREATE, Container, Host, certs
 
 NODE = {
     "KAFKA_CFG_PROCESS_ROLES": "controller,broker",
@@ -52,20 +49,6 @@ WITHOUT_CERTIFICATE = 'list security.protocol=SSL "$(grep truststore $own)"'
 
 def serves_client(container: Container, *commands: str) -> str:
     return container.serves(CLIENT + " && ".join(commands))
-
-
-def certs(host: Host, names: dict[str, str]) -> tuple[Path, str]:
-    """Returns a folder with the files of `dohle certificates` under other names, and their password."""
-    made = host.folder()
-    command = Container().mount("/made", made).command("certificates --node localhost --out /made/all")
-    run("docker", "run", *command.arguments())
-
-    folder = host.folder()
-    for own, name in names.items():
-        (folder / name).write_bytes((made / "all/localhost" / own).read_bytes())
-
-    settings = (made / "all/localhost/tls.properties").read_text()
-    return folder, settings.split("ssl.keystore.password=")[1].splitlines()[0]
 
 
 def test_users_log_in_with_their_passwords(host: Host) -> None:
@@ -141,6 +124,25 @@ def test_pem_files_in_certs_are_used(host: Host, roles: dict[str, str]) -> None:
 
     node = Container(variables=WITH_TLS).set(**roles, KAFKA_TLS_TYPE="PEM")
     serves_client(node.mount("/opt/bitnami/kafka/config/certs", folder, "ro"), WITH_CERTIFICATE)
+
+
+def test_pem_files_in_certs_are_renewed(host: Host) -> None:
+    names = {"node.pem": "kafka.keystore.pem", "node.key": "kafka.keystore.key", "ca.pem": "kafka.truststore.pem"}
+    folder, _ = certs(host, names)
+    renewed, _ = certs(host, names)
+    for file in folder.iterdir():
+        file.chmod(0o666)
+
+    # The new certificate has another CA, so a client that trusts only that one tells the two apart.
+    node = Container(options=("--read-only",)).set(**NODE, **WITH_TLS, KAFKA_TLS_TYPE="PEM")
+    node = node.mount("/bitnami/kafka/config/certs", folder).mount("/renewed", renewed, "ro")
+    client = "list security.protocol=SSL ssl.truststore.type=PEM ssl.truststore.location=/renewed/kafka.truststore.pem"
+    serves_client(
+        node.set(KAFKA_TLS_CLIENT_AUTH="none"),
+        f"refused {client}",
+        "cp /renewed/* /bitnami/kafka/config/certs",
+        f"until limit=1000 {client}; do sleep 0.2; done",
+    )
 
 
 def test_mounted_files_are_found_in_both_folders(host: Host) -> None:

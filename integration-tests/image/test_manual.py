@@ -50,12 +50,13 @@ def test_new_container_finds_the_records_in_the_volume() -> None:
     records.check()
 
 
-def test_address_in_the_log_opens_the_console() -> None:
+def test_address_in_the_file_opens_the_console() -> None:
     container = run("sh", "-c", manual.blocks("Container")[2]).strip()
-    wait_for("the node", lambda: "Kafka Server started" in log_of(container))
+    wait_for("the console", lambda: "the console is at" in log_of(container))
 
-    address = re.search(r"http://localhost:9480/[^\s\"]*token[^\s\"]*", log_of(container))
+    address = re.search(r"http://localhost:9480/\S*token=(\S+)", run("sh", "-c", manual.blocks("Container")[3]))
     assert address
+    assert address[1] not in log_of(container)
 
     browser = urllib.request.build_opener(urllib.request.HTTPCookieProcessor())
     with browser.open(address[0], timeout=PATIENCE_SECONDS) as page:

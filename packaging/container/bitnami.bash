@@ -81,10 +81,21 @@ add_for_both() {
     CLIENT_LINES+=("$(property_line "$1" "$2")")
 }
 
-# Usage: add_pem NAME FILE
-add_pem() {
-    [ -f "$2" ] && [ -r "$2" ] || fail "user $UID cannot read ${2:-a file in $BITNAMI_MOUNTED/certs}, which should contain $1"
-    add_for_both "$1" "$(<"$2")"
+# The node notices a renewal only in a store, so this makes a folder of links that is one. Usage: add_pem_store CERTIFICATES KEY
+add_pem_store() {
+    local file folder
+    for file in "$1" "${2:-${1%.pem}.key}"; do
+        [ -f "$file" ] && [ -r "$file" ] || fail "user $UID cannot read $file"
+    done
+    for folder in "${PLACES[@]%/*}"; do
+        folder+=/dohle-$UID-keystore
+        if { mkdir -p "$folder" && [ -O "$folder" ] && ln -sf "$1" "$folder/tls.crt" && ln -sf "$2" "$folder/tls.key"; } 2>/dev/null; then
+            add_for_both ssl.keystore.type PEM
+            add_for_both ssl.keystore.location "$folder"
+            return
+        fi
+    done
+    fail "user $UID can write to none of ${PLACES[*]%/*}: mount an empty folder at /tmp"
 }
 
 # Adds the key and trust stores in the folder `certs`, and the demand for client certificates. Usage: add_stores BASE_FILE
@@ -104,10 +115,8 @@ add_stores() {
     fi
     if [ "$type" = JKS ]; then
         [[ -z $keys || -n ${SETTINGS[ssl.keystore.key]} ]] || add_for_both ssl.keystore.location "$keys"
-    elif [[ -n $keys && -z ${SETTINGS[ssl.keystore.location]} ]]; then
-        add_for_both ssl.keystore.type PEM
-        add_pem ssl.keystore.certificate.chain "$keys"
-        add_pem ssl.keystore.key "$(certificate_file kafka.keystore.key)"
+    elif [[ -n $keys && -z ${SETTINGS[ssl.keystore.location]}${SETTINGS[ssl.keystore.key]} ]]; then
+        add_pem_store "$keys" "$(certificate_file kafka.keystore.key)"
     fi
     if [[ -n $trusted && -z ${SETTINGS[ssl.truststore.certificates]} ]]; then
         [ -n "${SETTINGS[ssl.truststore.location]}" ] || add_for_both ssl.truststore.type "$type"

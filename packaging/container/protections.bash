@@ -23,6 +23,16 @@ listener_protections() {
     [[ $2 != *SSL || ${client_auth,,} != required ]] || echo "client certificates"
 }
 
+# Whether SETTINGS have an authorizer, or a listener that demands a login or a certificate.
+has_logins_or_authorizer() {
+    local listener
+    [ -z "${SETTINGS[authorizer.class.name]}" ] || return 0
+    for listener in $(listener_protocols); do
+        [[ $(listener_protections "${listener%:*}" "${listener#*:}") != *@(SASL|certificates)* ]] || return 0
+    done
+    return 1
+}
+
 # Prints what SETTINGS demand at one listener or more, a line for each.
 protections_at_any_listener() {
     local listeners=${SETTINGS[listeners]}${SETTINGS[advertised.listeners]} listener name
