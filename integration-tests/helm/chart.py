@@ -21,7 +21,10 @@ ADD_ONS = {
 FALLBACK_ID = re.findall(r"DEFAULT_ID=(.*)", (CHECKOUT / "packaging/container/format").read_text())[0]
 KERBEROS = "clients.authentication=sasl,clients.sasl.mechanisms={GSSAPI},clients.sasl.kerberos.existingSecret=keys"
 PLAIN = "clients.authentication=sasl,clients.sasl.mechanisms={PLAIN},clients.sasl.plain.existingSecret=users"
+OAUTH = "clients.sasl.oauth.jwksUrl=https://a.example,clients.sasl.oauth.issuer=a,clients.sasl.oauth.audience=kafka"
 REGISTRY = "registry.enabled=true,registry.existingSecret=account"
+PROXY = r"registry.config.registry\.proxy\.url"
+PLAINTEXT = r"registry.config.registry\.allow\.plaintext"
 ANONYMOUS = r"registry.config.registry\.anonymous\.access"
 MISTAKES = {
     "clusterId=": "Set clusterId",
@@ -57,7 +60,6 @@ MISTAKES = {
     "clusterDomain=local\nnum.partitions=7": "clusterDomain",
     "clients.sasl.oauth.audience=kafka\u2028num.partitions=7": "does not match pattern",
     "external.type=LoadBalancer,external.host=kafka\nother.port=1": "which is not a host",
-    f"{KERBEROS},fullnameOverride=kafka": "would be the super user kafka",
     "console.enabled=true,clients.authentication=certificate": "Set console.existingSecret",
     "console.enabled=true,clients.authentication=certificate,console.existingSecret=dohle-tls": "Secret of the nodes",
     r"console.enabled=true,console.config.console\.proxy\.url=https://a.example": "networkPolicy.consoleFrom",
@@ -66,6 +68,10 @@ MISTAKES = {
     "registry.enabled=true,clients.authentication=certificate": "Set registry.existingSecret",
     "registry.enabled=true,registry.existingSecret=dohle-tls": "Secret of the nodes",
     "registry.enabled=true,registry.existingSecret=dohle-admin": "password of the administrator",
+    REGISTRY: "unencrypted. Set registry.tlsSecret",
+    f"{REGISTRY},{ANONYMOUS}=read": "registry.allow.plaintext",
+    f"{REGISTRY},{PLAINTEXT}=false": "registry.allow.plaintext",
+    f"{REGISTRY},{PROXY}=http://schemas.example": "registry.proxy.url (https://",
     f"{REGISTRY},registry.tlsSecret=dohle-tls": "Secret of the nodes",
     f"{REGISTRY},registry.user=admin": "an account of its own",
     f"{REGISTRY},registry.user=dohle": "an account of its own",
@@ -117,6 +123,11 @@ def notes(*options: str) -> str:
     return output.split("\nNOTES:\n")[1]
 
 
+def values_of(name: str, manifests: str) -> list[str]:
+    """The values of a property in all settings files."""
+    return re.findall(rf"(?m)^ *{re.escape(name)}=(.*)", manifests)
+
+
 def check_files(folder: Path) -> None:
     """Flux and many ways of copying lose symbolic links, so the chart has copies."""
     check(not any(it.is_symlink() for it in CHART.rglob("*")), "the chart has a symbolic link")
@@ -134,8 +145,6 @@ def check_rendering() -> None:
         check(render(ID, "-f", example) == render(ID, "-f", example), f"{example.name} renders differently each time")
     for values, reason in MISTAKES.items():
         refused(reason, "helm", "template", "dohle", CHART, "--namespace=kafka", *LEAST, "--set", values)
-    own_rules = r"nodes.config.sasl\.kerberos\.principal\.to\.local\.rules=RULE:[1:$1]"
-    render(*LEAST, f"--set={KERBEROS},fullnameOverride=kafka,{own_rules}")
     check("has no effect" not in notes(), "the least values cause a warning")
     for values, name in WITHOUT_EFFECT.items():
         check(f"\n{name} has no effect" in notes("--set", values), f"{values} is passed over in silence")
@@ -173,9 +182,10 @@ def check_registry() -> None:
     for text in ("replicas: 2\n", "keystore.location=/etc/dohle/https", "metadata.name: shop", "component: console"):
         check(text in registry, f"the registry lacks {text}")
     of_clients = "--set=networkPolicy.clientsFrom[0].ipBlock.cidr=192.0.2.0/24"
-    registry = render(*LEAST, f"--set={REGISTRY}", of_clients, "--show-only=templates/registry.yaml")
+    with_tls = f"--set={REGISTRY},registry.tlsSecret=https"
+    registry = render(*LEAST, with_tls, of_clients, "--show-only=templates/registry.yaml")
     check("192.0.2.0/24" in registry, "more pods reach the registry than the brokers")
-    check("unencrypted" in notes(f"--set={REGISTRY}"), "the notes do not warn of passwords without HTTPS")
+    refused("unencrypted", "helm", "template", "dohle", CHART, "--is-upgrade", *LEAST, f"--set={REGISTRY}")
 
     own_url = "https://dohle-registry.kafka.svc.cluster.local:8081"
     with_certificates = f"clients.authentication=certificate,console.existingSecret=viewer,{ANONYMOUS}=read"
@@ -188,8 +198,80 @@ def check_registry() -> None:
     }
     for values, expected in urls.items():
         manifests = render(*example, f"--set=console.enabled=true,{values}")
-        found = re.findall(r"console\.schema\.registry\.url=(.*)", manifests)
+        found = values_of("console.schema.registry.url", manifests)
         check(found == expected, f"with {values}, the console uses the registries {found}")
+
+
+def check_names_of_registry() -> None:
+    """The Service's names work, and the console uses them, unless passwords would cross the network in the clear."""
+    service = "dohle-registry.kafka.svc.cluster.local"
+    names = f"dohle-registry,dohle-registry.kafka,dohle-registry.kafka.svc,{service}"
+    proxy = "https://schemas.example"
+    hosts = r"registry.config.registry\.hosts"
+    with_certificates = "clients.authentication=certificate,console.existingSecret=viewer"
+    cases = {
+        f"{PLAINTEXT}=true": ([], f"http://{service}:8081"),
+        f"{PROXY}={proxy}": ([], proxy),
+        f"{PROXY}={proxy},{hosts}=dohle-registry": (["dohle-registry"], proxy),
+        f"{PROXY}={proxy},{PLAINTEXT}=true": ([names], f"http://{service}:8081"),
+        f"{PROXY}={proxy},{with_certificates}": ([names], f"http://{service}:8081"),
+        f"{PROXY}={proxy},registry.tlsSecret=https": ([names], f"https://{service}:8081"),
+        f"{hosts}={{a,b}},registry.tlsSecret=https": ([f"a,b,{names}"], f"https://{service}:8081"),
+    }
+    for values, (expected, url) in cases.items():
+        option = f"--set={REGISTRY},{ANONYMOUS}=read,console.enabled=true,{values}"
+        manifests = render(*LEAST, option)
+        found = values_of("registry.hosts", manifests), values_of("console.schema.registry.url", manifests)
+        check(found == (expected, [url]), f"with {values}, the registry's names and the console's address are {found}")
+        check(f"registry is at {url}." in notes(option), f"with {values}, the notes name another address")
+
+
+def check_reserved_users() -> None:
+    mixed = f"clients.authentication=sasl,clients.sasl.mechanisms={{SCRAM-SHA-512,OAUTHBEARER}},{OAUTH}"
+    cases = {
+        "clients.authentication=password": ("dohle admin", ""),
+        "clients.authentication=certificate": ("dohle admin", ""),
+        mixed: ("dohle admin", "dohle admin"),
+        f"{mixed},{REGISTRY},registry.tlsSecret=https": ("dohle admin", "dohle admin registry"),
+        rf"{mixed},nodes.config.reserved\.users=User:bob": ("dohle admin", "dohle admin bob"),
+        f"{mixed},clients.superUsers={{admin,bob}}": ("dohle admin bob", "dohle"),
+        KERBEROS: ("dohle", "dohle admin"),
+        f"{KERBEROS},clients.superUsers={{admin}}": ("dohle admin", "dohle"),
+        # Kafka's default rule gives this name to the brokers of all clusters in the realm.
+        f"{KERBEROS},fullnameOverride=kafka": ("kafka", "kafka admin"),
+    }
+    for values, expected in cases.items():
+        manifests = render(*LEAST, f"--set={values}", "--show-only=templates/settings.yaml")
+        lists = ("".join(values_of(it, manifests)) for it in ("super.users", "reserved.users"))
+        found = tuple(" ".join(re.findall(r"User:([^;]+)", it)) for it in lists)
+        check(found == expected, f"with {values}, the super users and the reserved names are {found}")
+    check("logs in as dohle or admin," in notes(f"--set={KERBEROS}"), "the notes do not show the reserved names")
+
+
+def check_renewals() -> None:
+    """Only a store that is named by its location is read again, and only a whole volume gets a Secret's new files."""
+    console = "console.enabled=true,console.existingSecret=viewer"
+    values = f"clients.authentication=certificate,{console},{REGISTRY},{ANONYMOUS}=read,registry.tlsSecret=https"
+    manifests = render(*LEAST, f"--set={values}")
+    stores = values_of("ssl.keystore.location", manifests)
+    check(stores.count("/etc/dohle/certificate") == 2, f"the key stores are {stores}")
+    for text in ("ssl.keystore.key", "ssl.keystore.certificate.chain", "ssl.truststore.certificates", "subPath:"):
+        check(text not in manifests, f"a pod keeps a certificate that is not renewed, because of {text}")
+
+
+def check_metrics() -> None:
+    peer = "networkPolicy.monitoringFrom[0].ipBlock.cidr=192.0.2.0/24"
+    cases = {
+        "networkPolicy.enabled=true": ["true"],
+        "networkPolicy.enabled=false": ["true"],
+        f"networkPolicy.enabled=false,{peer}": ["true"],
+        peer: [],
+        "networkPolicy.enabled=false,monitoring.podMonitor.enabled=true": [],
+        r"nodes.config.monitoring\.metrics\.local\.only=false": ["false"],
+    }
+    for values, expected in cases.items():
+        found = values_of("monitoring.metrics.local.only", render(*LEAST, f"--set={values}"))
+        check(found == expected, f"with {values}, monitoring.metrics.local.only is {found}")
 
 
 def check_hold() -> None:
@@ -274,6 +356,10 @@ def main() -> None:
             check_files(Path(folder))
             check_rendering()
             check_registry()
+            check_names_of_registry()
+            check_reserved_users()
+            check_renewals()
+            check_metrics()
             check_hold()
             check_reused_values(Path(folder))
             api = ControlPlane(Path(folder))

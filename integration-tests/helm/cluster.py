@@ -17,7 +17,6 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
-from urllib.request import urlopen
 
 from argo_cd import PROGRAMS
 from control_plane import CORE, NAMESPACE, ControlPlane
@@ -44,6 +43,9 @@ WAITING = "waiting until the cluster can do without this node"
 UNSAFE = "stopping although it is not safe"
 EXPIRED = "its session has expired"
 HELD = "No server runs"
+# By default, only the pod itself gets its metrics.
+SCRAPE = r"""exec 3<>/dev/tcp/127.0.0.1/9404
+printf 'GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n' >&3 && cat <&3"""
 UPGRADE = [
     "helm",
     "upgrade",
@@ -107,8 +109,8 @@ class Cluster:
         return {it["id"]: it["directoryId"] for it in json.loads(self.quorum("CurrentVoters"))}
 
     def leaderships(self) -> int:
-        pages = (urlopen(f"http://{pod.address}:9404/metrics").read() for pod in self.kubelet.history if pod.is_ready)
-        return sum(int(re.findall(rb"(?m)^kafka_server_replicamanager_leadercount\S* (\d+)", it)[0]) for it in pages)
+        pages = (run(*pod.command(["bash", "-c", SCRAPE])) for pod in self.kubelet.history if pod.is_ready)
+        return sum(int(re.findall(r"(?m)^kafka_server_replicamanager_leadercount\S* (\d+)", it)[0]) for it in pages)
 
     def has_preferred_leaders(self) -> bool:
         attempt(*self.tool("kafka-leader-election", "--election-type=preferred", "--all-topic-partitions"))

@@ -21,8 +21,16 @@ def encoded(data: bytes) -> str:
     return base64.urlsafe_b64encode(data).decode().rstrip("=")
 
 
-def start_provider(user: str) -> None:
-    """Serves its key, and gives everyone a token of `user` for the audience `kafka`. Its CA is in provider.pem."""
+def token_of(user: str) -> str:
+    now = int(time.time())
+    claims = {"sub": user, "iss": "https://login.example.com", "aud": "kafka", "iat": now, "exp": now + 3600}
+    content = ".".join(encoded(json.dumps(it).encode()) for it in ({"alg": "RS256", "kid": "only"}, claims))
+    signature = run("openssl", "dgst", "-sha256", "-sign", "provider.key", "-hex", stdin=content).split("=")[1]
+    return f"{content}.{encoded(bytes.fromhex(signature))}"
+
+
+def start_provider() -> None:
+    """Serves its key, and gives everyone a token of their client id. Its CA is in provider.pem."""
     shell(f"""
         openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=company -keyout provider-ca.key -out provider.pem
         openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=provider -keyout provider.key -out provider.crt \\
@@ -30,11 +38,6 @@ def start_provider(user: str) -> None:
     """)
     modulus = bytes.fromhex(run("openssl", "rsa", "-in", "provider.key", "-noout", "-modulus").split("=")[1])
     keys = {"keys": [{"kty": "RSA", "kid": "only", "use": "sig", "n": encoded(modulus), "e": "AQAB"}]}
-    now = int(time.time())
-    claims = {"sub": user, "iss": "https://login.example.com", "aud": "kafka", "iat": now, "exp": now + 3600}
-    content = ".".join(encoded(json.dumps(it).encode()) for it in ({"alg": "RS256", "kid": "only"}, claims))
-    signature = run("openssl", "dgst", "-sha256", "-sign", "provider.key", "-hex", stdin=content).split("=")[1]
-    token = {"access_token": f"{content}.{encoded(bytes.fromhex(signature))}"}
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
@@ -42,7 +45,8 @@ def start_provider(user: str) -> None:
 
         def do_POST(self) -> None:
             self.rfile.read(int(self.headers["Content-Length"]))
-            self.answer(token)
+            user = base64.b64decode(self.headers["Authorization"].split()[1]).decode().split(":")[0]
+            self.answer({"access_token": token_of(user)})
 
         def answer(self, value: object) -> None:
             body = json.dumps(value).encode()
@@ -61,8 +65,8 @@ def start_provider(user: str) -> None:
     threading.Thread(target=server.serve_forever, daemon=True).start()
 
 
-def start_realm(user: str, hosts: list[str]) -> None:
-    """Writes krb5.conf, user.keytab, and hosts.keytab with the service `kafka` of each host."""
+def start_realm(users: list[str], hosts: list[str]) -> None:
+    """Writes krb5.conf, users.keytab, and hosts.keytab with the service `kafka` of each host."""
     folder = Path.cwd()
     Path("krb5.conf").write_text(
         f"[libdefaults]\ndefault_realm = {REALM}\ndns_lookup_kdc = false\nrdns = false\n"
@@ -74,7 +78,7 @@ def start_realm(user: str, hosts: list[str]) -> None:
     )
     os.environ.update(KRB5_CONFIG=f"{folder}/krb5.conf", KRB5_KDC_PROFILE=f"{folder}/kdc.conf")
     run("kdb5_util", "create", "-s", "-P", "master")
-    for principal, keytab in {user: "user", **{f"kafka/{it}": "hosts" for it in hosts}}.items():
+    for principal, keytab in (dict.fromkeys(users, "users") | {f"kafka/{it}": "hosts" for it in hosts}).items():
         run("kadmin.local", "addprinc", "-randkey", principal)
         run("kadmin.local", "ktadd", "-k", f"{keytab}.keytab", principal)
     start(folder / "kdc.log", "krb5kdc", "-n")

@@ -77,8 +77,8 @@ def try_example(name: str, _: Kubelet) -> None:
 def log_in_with_every_mechanism(kubelet: Kubelet) -> None:
     """Also logs in to the console, and uses a volume and a service account of the values."""
     node = f"dohle-combined-0.dohle-nodes.{SUFFIX}"
-    start_provider("carol")
-    start_realm("dave", [f"dohle.{SUFFIX}", node])
+    start_provider()
+    start_realm(["dave", "admin", "dohle/elsewhere"], [f"dohle.{SUFFIX}", node])
     Path("billing-app").write_text(ODD_PASSWORD)
     shell("""
         kubectl create configmap company-ca --from-file=ca.pem=provider.pem
@@ -111,8 +111,9 @@ def log_in_with_every_mechanism(kubelet: Kubelet) -> None:
 
     scram = f'{MODULES}.scram.ScramLoginModule required username="admin" password="{password}"'
     plain = f"{MODULES}.plain.PlainLoginModule required"
-    oauth = f'{MODULES}.oauthbearer.OAuthBearerLoginModule required clientId="a" clientSecret="b"'
-    kerberos = "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true"
+    trust = 'ssl.truststore.type="PEM" ssl.truststore.location="provider.pem"'
+    oauth = f'{MODULES}.oauthbearer.OAuthBearerLoginModule required {trust} clientSecret="b"'
+    kerberos = 'com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true keyTab="users.keytab"'
     # It is escaped for JAAS, and then for the properties file.
     odd = json.dumps(ODD_PASSWORD).replace("\\", "\\\\")
     logins = [
@@ -120,8 +121,8 @@ def log_in_with_every_mechanism(kubelet: Kubelet) -> None:
         ("SCRAM-SHA-256", scram),
         ("PLAIN", f'{plain} username="admin" password="{password}"'),
         ("PLAIN", f'{plain} username="billing-app" password={odd}'),
-        ("OAUTHBEARER", f'{oauth} ssl.truststore.type="PEM" ssl.truststore.location="provider.pem"'),
-        ("GSSAPI", f'{kerberos} keyTab="user.keytab" principal="dave@{REALM}"'),
+        ("OAUTHBEARER", f'{oauth} clientId="carol"'),
+        ("GSSAPI", f'{kerberos} principal="dave@{REALM}"'),
     ]
     for login in logins:
         run(*tool(*login))
@@ -138,6 +139,26 @@ def log_in_with_every_mechanism(kubelet: Kubelet) -> None:
     run("helm", "test", "dohle")
     run(*tool(*logins[-1]))
     refused("SCRAM-SHA-512", *tool(*logins[0]))
+
+    for name in ("admin", "dohle"):
+        refused("SaslAuthenticationException", *tool("OAUTHBEARER", f'{oauth} clientId="{name}"'))
+    for name in ("admin", "dohle/elsewhere"):
+        refused("SaslAuthenticationException", *tool("GSSAPI", f'{kerberos} principal="{name}@{REALM}"'))
+
+
+def open_the_metrics(kubelet: Kubelet) -> None:
+    """Nothing here enforces the NetworkPolicy, as in some real clusters."""
+
+    def status() -> int:
+        connection = http.client.HTTPConnection(kubelet.pod("dohle-combined-0").address, 9404, timeout=60)
+        with contextlib.closing(connection):
+            connection.request("GET", "/metrics")
+            return connection.getresponse().status
+
+    install(*values("one-node", networkPolicy={"monitoringFrom": [{"podSelector": {}}]}))
+    check(status() == 200, "Prometheus does not get the metrics")
+    install(*values("one-node"))
+    check(status() == 403, "every pod gets the metrics")
 
 
 def serve_schemas(kubelet: Kubelet) -> None:
@@ -167,6 +188,19 @@ def serve_schemas(kubelet: Kubelet) -> None:
     pods = [it for it in kubelet.history if "registry" in it.name and it.is_ready]
     check(len(pods) == 2, f"{len(pods)} pods of the registry are ready")
     check(not (pods[0].folder / "volumes/tls/tls.key").exists(), "the registry has the key of the nodes")
+
+    shell("""
+        dohle certificates --out certificates --renew
+        kubectl create secret tls dohle-registry-tls --dry-run=client --output=yaml \\
+            --cert certificates/registry-https/node.pem --key certificates/registry-https/node.key |
+            kubectl replace --filename=-""")
+    renewed = Path("certificates/registry-https/node.pem").read_text()
+    wait_for(
+        "the registry's renewed certificate",
+        lambda: all(renewed.startswith(ssl.get_server_certificate((it.address, 8081))) for it in pods),
+        2,
+    )
+    check(all(it.is_running() and it.restarts == 0 for it in pods), "the renewal has restarted the registry")
 
 
 def lower_the_retention_of_full_disks(full: int, restarted: int, kubelet: Kubelet) -> None:
@@ -248,6 +282,7 @@ INSTALLATIONS: dict[str, Callable[[Kubelet], None]] = {
     **{name: partial(try_example, name) for name in ("separate-roles", "pool-per-zone", "one-node")},
     "sasl": log_in_with_every_mechanism,
     "registry": serve_schemas,
+    "metrics": open_the_metrics,
     "full-disks": partial(lower_the_retention_of_full_disks, 3, 3),
     "full-disks-without-restart": partial(lower_the_retention_of_full_disks, 3, 0),
     "one-full-disk": partial(lower_the_retention_of_full_disks, 1, 0),

@@ -44,7 +44,8 @@ nodes:
     default.replication.factor: 3
     # A new cluster stores this. Later, change it with kafka-configs first, or the upgrade is refused.
     min.insync.replicas: 2
-    # For the probes and Prometheus. Keep the port. If your pods have IPv6 addresses, set "[::]:9404".
+    # For the probes and Prometheus. Keep the port. If your pods have IPv6 addresses, set "[::]:9404". Other pods get the metrics only
+    # with monitoring.podMonitor or networkPolicy.monitoringFrom, or if you set monitoring.metrics.local.only to false here.
     monitoring.listener: 0.0.0.0:9404
     # A killed pod refuses no connections, so only the end of its session reveals its death.
     broker.session.timeout.ms: 2000
@@ -158,13 +159,13 @@ clients:
       # A Secret with krb5.conf and keytab. The keytab has SERVICE/HOST for every host name that clients connect to.
       existingSecret: ""
       serviceName: kafka
-  # The first user, who is a super user.
+  # The first user, who is a super user. It needs a password or a certificate.
   admin:
     name: admin
     # Required for SCRAM and PLAIN: a Secret with the password.
     existingSecret: ""
     key: password
-  # More super users, by name.
+  # More super users, by name. A token or ticket for the administrator, tls.commonName or registry.user logs in only if the name is here.
   superUsers: []
 
 # Access from outside of Kubernetes, through one Service for each broker and one for the first connection.
@@ -229,7 +230,8 @@ registry:
   user: registry
   existingSecret: ""
   key: password
-  # For HTTPS: a Secret with tls.crt and tls.key for the name of the Service. A pod reads it when it starts.
+  # For HTTPS: a Secret with tls.crt and tls.key for the name of the Service. It is required if callers log in, unless `config` has
+  # registry.proxy.url or registry.allow.plaintext.
   tlsSecret: ""
   resources:
     requests:

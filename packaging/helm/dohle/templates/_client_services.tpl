@@ -35,7 +35,7 @@ The ConfigMap and the Deployment. The dict also has:
 {{- $secrets := deepCopy .secrets -}}
 {{- $client := list (printf "bootstrap.servers=%s:9092" (include "dohle.host" $root)) (print "security.protocol=" (include "dohle.clientProtocol" $root)) (include "dohle.trustStore" $root) -}}
 {{- if eq $root.Values.clients.authentication "certificate" -}}
-  {{- $client = concat $client (list (include "dohle.providers" $root) (include "dohle.keyStore" $root | replace "/tls:" "/certificate:")) -}}
+  {{- $client = append $client (include "dohle.keyStore" "/etc/dohle/certificate") -}}
   {{- $_ := set $secrets "certificate" (dict "secretName" $values.existingSecret) -}}
 {{- end -}}
 {{- $settings := print (include "dohle.providers" $root) "\n" .name ".listener=" .host ":" .port (include "dohle.propertyLines" .config) -}}
@@ -160,7 +160,19 @@ spec:
 
 {{/* These take the root context. */}}
 {{- define "dohle.registryUrl" -}}
+{{- if include "dohle.registryNeedsProxy" . -}}
+{{ get .Values.registry.config "registry.proxy.url" }}
+{{- else -}}
 {{ empty .Values.registry.tlsSecret | ternary "http" "https" }}://{{ include "dohle.name" . }}-registry.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:8081
+{{- end -}}
+{{- end -}}
+
+{{/* Not empty if callers would send their passwords to the registry's Service in the clear, and the values do not allow that. */}}
+{{- define "dohle.registryNeedsProxy" -}}
+{{- $isAllowed := get .Values.registry.config "registry.allow.plaintext" | toString | trim | lower | eq "true" -}}
+{{- if and (include "dohle.passwordMechanism" .) (not .Values.registry.tlsSecret) (not $isAllowed) -}}
+true
+{{- end -}}
 {{- end -}}
 
 {{/* `read` or `write` if the registry serves callers without a login, and otherwise nothing. */}}

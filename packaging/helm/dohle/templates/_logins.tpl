@@ -10,6 +10,22 @@
 {{- without (include "dohle.mechanisms" . | fromJsonArray) "OAUTHBEARER" "GSSAPI" | first | default "" -}}
 {{- end -}}
 
+{{/* The names of the chart's own accounts, which no token or ticket may give, as a list for fromJsonArray. */}}
+{{- define "dohle.reservedUsers" -}}
+{{- $mechanisms := include "dohle.mechanisms" . | fromJsonArray -}}
+{{- $names := list -}}
+{{- if or (has "OAUTHBEARER" $mechanisms) (has "GSSAPI" $mechanisms) -}}
+  {{- $names = list (include "dohle.commonName" .) .Values.clients.admin.name -}}
+  {{- if .Values.registry.enabled -}}
+    {{- $names = append $names .Values.registry.user -}}
+  {{- end -}}
+{{- end -}}
+{{- range .Values.clients.superUsers -}}
+  {{- $names = without $names . -}}
+{{- end -}}
+{{- uniq $names | toJson -}}
+{{- end -}}
+
 {{- define "dohle.loginModule" -}}
 org.apache.kafka.common.security.{{ eq (include "dohle.passwordMechanism" .) "PLAIN" | ternary "plain.PlainLoginModule" "scram.ScramLoginModule" }}
 {{- end -}}

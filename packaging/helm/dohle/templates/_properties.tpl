@@ -17,19 +17,17 @@ ssl.truststore.type=PEM
 ssl.truststore.location=/etc/dohle/tls/ca.crt
 {{- end -}}
 
-{{/* For tools. A node reads the folder instead, which it also watches. */}}
+{{/* Takes the folder of a Secret. A store is read again after a renewal, unlike a key from a config provider. */}}
 {{- define "dohle.keyStore" -}}
 ssl.keystore.type=PEM
-ssl.keystore.key=${dir:/etc/dohle/tls:tls.key}
-ssl.keystore.certificate.chain=${dir:/etc/dohle/tls:tls.crt}
+ssl.keystore.location={{ . }}
 {{- end -}}
 
 {{/* For tools that act as a node. Takes the root context. */}}
 {{- define "dohle.adminProperties" -}}
 bootstrap.servers={{ include "dohle.host" . }}:9094
 security.protocol=SSL
-{{ include "dohle.providers" . }}
-{{ include "dohle.keyStore" . }}
+{{ include "dohle.keyStore" "/etc/dohle/tls" }}
 {{ include "dohle.trustStore" . }}
 {{- end -}}
 
@@ -43,7 +41,7 @@ security.protocol={{ include "dohle.clientProtocol" . }}
 sasl.mechanism={{ include "dohle.passwordMechanism" . }}
 sasl.jaas.config={{ include "dohle.login" . }}
 {{- else }}
-{{ include "dohle.keyStore" . }}
+{{ include "dohle.keyStore" "/etc/dohle/tls" }}
 {{- end }}
 {{- end -}}
 
@@ -74,7 +72,11 @@ sasl.jaas.config={{ include "dohle.login" . }}
   {{- $listeners = append $listeners "CONTROLLER://:9093" -}}
 {{- end -}}
 {{- $protocol := include "dohle.clientProtocol" $root -}}
-{{- $superUsers := concat (list (include "dohle.commonName" $root) $values.clients.admin.name) $values.clients.superUsers -}}
+{{- $superUsers := list (include "dohle.commonName" $root) -}}
+{{- if or (include "dohle.passwordMechanism" $root) (eq $values.clients.authentication "certificate") -}}
+  {{- $superUsers = append $superUsers $values.clients.admin.name -}}
+{{- end -}}
+{{- $superUsers = concat $superUsers $values.clients.superUsers -}}
 cluster.id={{ $values.clusterId }}
 process.roles={{ sortAlpha $pool.roles | join "," }}
 node.id.offset={{ int $pool.idOffset }}
@@ -92,8 +94,7 @@ inter.broker.listener.name=INTERNAL
 controller.listener.names=CONTROLLER
 
 {{ include "dohle.providers" $root }}
-ssl.keystore.type=PEM
-ssl.keystore.location=/etc/dohle/tls
+{{ include "dohle.keyStore" "/etc/dohle/tls" }}
 {{ include "dohle.trustStore" $root }}
 ssl.client.auth=required
 ssl.principal.mapping.rules=RULE:^(?:(?!CN=)(?:[^,\\\\]|\\\\.)+,)*CN=((?:[^,\\\\]|\\\\.)+)(?:,(?!CN=)(?:[^,\\\\]|\\\\.)+)*$/$1/,DEFAULT
@@ -110,6 +111,7 @@ super.users=User:{{ uniq $superUsers | join ";User:" }}
 
 {{/* The whole file of a pool. Takes the root context and the pool. */}}
 {{- define "dohle.serverProperties" -}}
+{{- $root := first . -}}
 {{- $pool := last . -}}
 {{- $derived := include "dohle.derivedProperties" . -}}
 {{- $perPod := list "node.id" "broker.id" "broker.rack" "advertised.listeners" "log.dir" "metadata.log.dir" "controller.quorum.voters" -}}
@@ -118,8 +120,20 @@ super.users=User:{{ uniq $superUsers | join ";User:" }}
     {{- fail (printf "The chart derives %s from other values (see values.yaml). Remove it from config." $name) -}}
   {{- end -}}
 {{- end -}}
+{{- $config := deepCopy $pool.config -}}
+{{- $reserved := include "dohle.reservedUsers" $root | fromJsonArray -}}
+{{- if and $pool.isBroker $reserved -}}
+  {{- $own := print "User:" (join ";User:" $reserved) -}}
+  {{- $_ := set $config "reserved.users" (list $own (get $config "reserved.users") | compact | join ";") -}}
+{{- end -}}
+{{- /* The metrics name topics and groups, and a NetworkPolicy may be off or not enforced. */ -}}
+{{- $policy := $root.Values.networkPolicy -}}
+{{- $isScraped := or $root.Values.monitoring.podMonitor.enabled (and $policy.enabled $policy.monitoringFrom) -}}
+{{- if not (or $isScraped (hasKey (include "dohle.wanted" $pool | fromJson) "monitoring.metrics.local.only")) -}}
+  {{- $_ := set $config "monitoring.metrics.local.only" true -}}
+{{- end -}}
 {{ $derived }}
-{{ include "dohle.propertyLines" $pool.config -}}
+{{ include "dohle.propertyLines" $config -}}
 {{- end -}}
 
 {{/* Takes a map of properties. Each line follows a line end. */}}

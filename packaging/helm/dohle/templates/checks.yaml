@@ -59,12 +59,6 @@
     {{- end -}}
   {{- end -}}
   {{- $wanted := include "dohle.wanted" $pool | fromJson -}}
-  {{- /* Kafka's default rule maps SERVICE/HOST to SERVICE, also for the brokers of the realm's other clusters. */ -}}
-  {{- $service := $.Values.clients.sasl.kerberos.serviceName -}}
-  {{- $hasRules := regexMatch "sasl\\.kerberos\\.principal\\.to\\.local\\.rules" (keys $wanted | join " ") -}}
-  {{- if and $pool.isBroker (has "GSSAPI" $.Values.clients.sasl.mechanisms) (eq $service (include "dohle.commonName" $)) (not $hasRules) -}}
-    {{- fail (printf "Every principal %s/HOST of the realm would be the super user %s, which is the common name of the nodes. Set sasl.kerberos.principal.to.local.rules in nodes.config, or another clients.sasl.kerberos.serviceName." $service $service) -}}
-  {{- end -}}
   {{- $minimums = append $minimums (get $wanted "min.insync.replicas" | toString) -}}
   {{- range $property := list "default.replication.factor" "offsets.topic.replication.factor" "transaction.state.log.replication.factor" "share.coordinator.state.topic.replication.factor" -}}
     {{- $factor := get $wanted $property | int -}}

@@ -5,6 +5,8 @@
 {{- $service := dict "root" . "name" "registry" "port" 8081 -}}
 {{- $mechanism := include "dohle.passwordMechanism" . -}}
 {{- $anonymous := include "dohle.anonymousAccess" . -}}
+{{- $proxy := get $registry.config "registry.proxy.url" | default "" | toString -}}
+{{- $needsProxy := include "dohle.registryNeedsProxy" . -}}
 {{- $policy := .Values.networkPolicy -}}
 {{- $from := $policy.registryFrom | default $policy.clientsFrom -}}
 
@@ -30,6 +32,8 @@
   {{- fail "The chart derives registry.ssl.keystore.location from registry.tlsSecret. Remove it from registry.config." -}}
 {{- else if and (eq $anonymous "write") $policy.enabled (not $from) -}}
   {{- fail "Every pod could change the registry without a login. Name your applications in networkPolicy.registryFrom." -}}
+{{- else if and $needsProxy (not (hasPrefix "https://" $proxy)) -}}
+  {{- fail "Callers would send their Kafka passwords to the registry unencrypted. Set registry.tlsSecret for HTTPS, as examples/registry.yaml does. Or, in registry.config, name a proxy with TLS in registry.proxy.url (https://...), or accept the risk with registry.allow.plaintext: true." -}}
 {{- end -}}
 
 {{- $config := deepCopy $registry.config -}}
@@ -44,6 +48,14 @@
 {{- with $registry.tlsSecret -}}
   {{- $_ := set $config "registry.ssl.keystore.location" "/etc/dohle/https" -}}
   {{- $_ := set $secrets "https" (dict "secretName" .) -}}
+{{- end -}}
+{{- /* With either property, the registry refuses other names. That is right for those of the Service if only the proxy has TLS. */ -}}
+{{- $hosts := get $config "registry.hosts" -}}
+{{- if and (or $proxy $hosts) (not $needsProxy) -}}
+  {{- $name := print (include "dohle.name" .) "-registry" -}}
+  {{- $qualified := print $name "." .Release.Namespace -}}
+  {{- $names := list (join "," $hosts) $name $qualified (print $qualified ".svc") (print $qualified ".svc." .Values.clusterDomain) -}}
+  {{- $_ := set $config "registry.hosts" (compact $names) -}}
 {{- end -}}
 {{- if and $from .Values.console.enabled -}}
   {{- $console := include "dohle.serviceLabels" (dict "root" . "name" "console") | fromYaml -}}
