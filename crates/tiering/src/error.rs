@@ -93,6 +93,11 @@ pub enum TieringError {
     /// This cluster must not write.
     #[error("this cluster is the rehearsal of a restore, and only reads the bucket")]
     ReadOnly,
+    /// An upload has ended before records that must not reach the bucket.
+    #[error(
+        "the records have secrets of Kafka Connect, and remote.log.backup.topics does not name their topic"
+    )]
+    LeftOut,
     /// The gate has refused a removal that its reason does not permit.
     #[error("a check has failed, and the bucket keeps its records: {0}")]
     Forbidden(String),

@@ -26,6 +26,7 @@
 //!
 //! # What it may not do
 //! - Only the module `removal` unlists segments and deletes objects. A deletion needs a [`BucketRemoval`].
+//! - No backup gets a record with secrets of Kafka Connect (`connect`), unless the operator has named its topic.
 //! - Local records go only through the gate of the crate `replication`.
 //! - The writes of a broker go through [`Store::writable`], which checks that this cluster still owns the bucket. Only
 //!   the renewal of the token and an operator's claim bypass it.
@@ -34,6 +35,7 @@
 pub mod backup;
 mod bucket_watch;
 mod cache;
+mod connect;
 mod download_failure;
 mod downloads;
 pub mod encoding;

@@ -204,6 +204,7 @@ impl RemoteLogManager {
             changed: Notify::new(),
             progress: Mutex::default(),
             download_failure: Mutex::default(),
+            has_secrets: AtomicBool::new(false),
         });
 
         partition
@@ -424,6 +425,7 @@ impl TieredReplica {
             .upgrade()
             .filter(|partition| !partition.is_closed())?;
         let is_backed_up = self.duty(&partition) == Duty::Backup;
+        let is_left_out = self.is_left_out(&partition);
         let reader = partition.reader();
         let epoch = partition.leader_epoch();
 
@@ -456,6 +458,8 @@ impl TieredReplica {
             problem = Some(TieringError::NotTiered);
         }
 
+        // The records of a partition that is left out wait for nothing.
+        let uploads = progress.filter(|_| !is_left_out);
         let (delete_lag_segments, delete_lag_bytes) =
             progress.map_or((0, 0), |progress| progress.delete_lag);
 
@@ -466,11 +470,12 @@ impl TieredReplica {
             is_waiting,
             wants_uploads: (wants_uploads(&config) || is_backed_up) && !self.services.only_reads(),
             is_backed_up,
+            is_left_out,
             has_age_limit: is_backed_up || !config.delays_remote_copy(),
-            pending: progress
+            pending: uploads
                 .and_then(Progress::uploaded_end)
                 .map(|end| reader.local_tail(end)),
-            pending_age: progress
+            pending_age: uploads
                 .and_then(|progress| progress.pending_age(reader.log_end_offset(), now_ms)),
             problem: problem
                 .or_else(|| progress?.first_problem())

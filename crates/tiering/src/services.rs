@@ -1,6 +1,6 @@
 //! What the tiered replicas of a broker share, and what the task and the readers of one replica share.
 
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -158,6 +158,15 @@ impl Services {
 
     /// Whether `remote.log.backup.topics` matches a topic.
     pub(crate) fn selects(&self, topic: &TopicName) -> bool {
+        self.ask_selection(|patterns| patterns.matches(topic.as_str()))
+    }
+
+    /// Whether `remote.log.backup.topics` has the very name of a topic.
+    pub(crate) fn names(&self, topic: &TopicName) -> bool {
+        self.ask_selection(|patterns| patterns.names(topic.as_str()))
+    }
+
+    fn ask_selection(&self, question: impl FnOnce(&NamePatterns) -> bool) -> bool {
         let config = self.effective.load_full();
         let mut selection = self.selection.lock();
         if !Arc::ptr_eq(&selection.config, &config) {
@@ -167,18 +176,19 @@ impl Services {
             };
         }
 
-        selection
-            .patterns
-            .as_ref()
-            .is_some_and(|patterns| patterns.matches(topic.as_str()))
+        selection.patterns.as_ref().is_some_and(question)
+    }
+
+    pub(crate) fn topic_config(&self, image: &Image, topic: &TopicName) -> TopicConfig {
+        TopicConfig::resolve(
+            &self.effective.load().topic_defaults,
+            &image.topic_overrides(topic),
+        )
     }
 
     /// Whether a compacted topic is to have a backup. `None` for all other topics, and for internal ones.
     pub(crate) fn has_backup(&self, image: &Image, topic: &TopicName) -> Option<bool> {
-        let config = TopicConfig::resolve(
-            &self.effective.load().topic_defaults,
-            &image.topic_overrides(topic),
-        );
+        let config = self.topic_config(image, topic);
         let is_compacted =
             config.cleanup_policy.compact && !config.remote_storage_enable && !topic.is_internal();
         is_compacted.then(|| self.backs_up(topic))
@@ -224,6 +234,8 @@ pub(crate) enum Duty {
     Tiering,
     /// The topic is compacted, and has a backup.
     Backup,
+    /// The partition is left out of the backups for its secrets. A backup that it has stays as it is.
+    KeptBackup,
     /// The topic may have had a backup, which has to go.
     FormerBackup,
     None,
@@ -249,6 +261,8 @@ pub(crate) struct TieredReplica {
     pub(crate) changed: Notify,
     pub(crate) progress: Mutex<Progress>,
     pub(crate) download_failure: Mutex<DownloadFailure>,
+    /// Whether this replica has found secrets of Kafka Connect in its log.
+    pub(crate) has_secrets: AtomicBool,
 }
 
 impl TieredReplica {
@@ -257,9 +271,25 @@ impl TieredReplica {
         Ok(store.partition(self.key.0, self.key.1))
     }
 
+    /// Whether the partition would be backed up, if it had no secrets of Kafka Connect.
+    pub(crate) fn is_left_out(&self, partition: &Partition) -> bool {
+        let topic = &partition.topic_partition().topic;
+        self.has_secrets.load(Ordering::Relaxed)
+            && partition.may_have_backup()
+            && self.services.backs_up(topic)
+            && !self.services.names(topic)
+    }
+
     pub(crate) fn duty(&self, partition: &Partition) -> Duty {
         let has_backups = self.services.guards_bucket();
-        if has_backups && partition.may_have_backup() {
+        if self.is_left_out(partition) {
+            // Recognising a topic is a guess, so only the operator deletes its backup.
+            if partition.gives_up_remote_records() {
+                Duty::FormerBackup
+            } else {
+                Duty::KeptBackup
+            }
+        } else if has_backups && partition.may_have_backup() {
             let is_selected = self.services.backs_up(&partition.topic_partition().topic);
             if is_selected {
                 Duty::Backup

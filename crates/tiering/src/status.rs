@@ -66,6 +66,8 @@ pub struct PartitionStatus {
     pub wants_uploads: bool,
     /// Whether the topic is compacted, and has a backup.
     pub is_backed_up: bool,
+    /// Whether the partition is not backed up, because it has the configurations of Kafka Connect.
+    pub is_left_out: bool,
     /// Whether `remote.log.copy.max.age.ms` applies to the partition.
     pub has_age_limit: bool,
     /// What the bucket has. `None` until this leader has read the manifest.

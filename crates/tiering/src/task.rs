@@ -10,6 +10,7 @@ mod local_retention;
 mod progress;
 mod restoring;
 mod scheduling;
+mod screening;
 mod upload;
 
 use std::sync::Arc;
@@ -123,6 +124,7 @@ impl ReplicaTask {
             partition.is_closed(),
             partition.config(),
             is_checked,
+            self.replica.is_left_out(partition),
         )
     }
 
@@ -231,6 +233,7 @@ impl ReplicaTask {
             _ if !is_checked => Err(TieringError::NotReady),
             Duty::Tiering => self.lead(leadership).await,
             Duty::Backup => self.back_up(leadership).await,
+            Duty::KeptBackup => self.keep_backup(leadership).await,
             Duty::FormerBackup => self.end_backup(leadership).await,
         }
     }

@@ -107,6 +107,16 @@ pub(crate) async fn handle(
                 }
             }
 
+            let left_out = left_out_topics(manager)
+                .into_iter()
+                .filter(|(name, _)| is_wanted(name) && is_visible(name));
+            for (name, has_backup) in left_out.take(ENTRIES_MAX) {
+                if has_backup {
+                    response.left_out_topics_with_backup.push(name.clone());
+                }
+                response.left_out_topics.push(name);
+            }
+
             response.topics_without_backup.truncate(ENTRIES_MAX);
             response.selected_topics.truncate(ENTRIES_MAX);
         }
@@ -174,6 +184,18 @@ fn bucket(broker: &BrokerState, copy_max_age: Option<Duration>) -> DescribeRemot
         copy_max_age_ms: copy_max_age.map_or(-1, milliseconds_field),
         ..Default::default()
     }
+}
+
+/// The topics in which this broker has found configurations of Kafka Connect, and whether each still has a backup.
+fn left_out_topics(manager: &RemoteLogManager) -> BTreeMap<String, bool> {
+    let mut topics = BTreeMap::<String, bool>::new();
+    for status in manager.partitions().iter().filter(|it| it.is_left_out) {
+        let name = status.partition.topic_partition().topic.to_string();
+        let has_backup = status.remote.as_ref().is_some_and(|it| it.is_backup);
+        *topics.entry(name).or_default() |= has_backup;
+    }
+
+    topics
 }
 
 /// The replicas of each entry, by its topic and its partition index.

@@ -25,6 +25,7 @@ mod claims;
 mod client;
 mod closest_replica;
 mod compacted_backups;
+mod connect_secrets;
 mod connections;
 mod controllers;
 mod coordinator_moves;

@@ -298,6 +298,7 @@ pub(super) fn tiering(storage: &RemoteStorage, counts: &BTreeMap<&str, usize>) -
         "topics": list(topics, |(name, log, count)| with_amounts(json!({ "topic": name }), log, count)),
         "partitions": partitions,
         "selected_for_backup": storage.selected,
+        "left_out_of_backup": storage.left_out,
     })
 }
 

@@ -330,6 +330,38 @@ mod tests {
     }
 
     #[test]
+    fn topic_that_is_left_out_is_named_and_only_its_earlier_backup_is_a_problem() {
+        let names = || vec!["orders".to_owned()];
+        let follower = || Response {
+            selected_topics: names(),
+            ..with(followed())
+        };
+        let leader = || Response {
+            left_out_topics: names(),
+            entries: Vec::new(),
+            ..follower()
+        };
+
+        for (text, is_healthy) in [shown([leader(), follower()]), shown([follower(), leader()])] {
+            assert!(is_healthy, "{text}");
+            assert!(text.contains("in topic orders are not backed up"), "{text}");
+            assert!(
+                !text.contains("selects") && !text.contains("TIERED TOPIC"),
+                "{text}"
+            );
+        }
+
+        let with_backup = Response {
+            left_out_topics_with_backup: names(),
+            ..leader()
+        };
+        let (text, is_healthy) = shown([with_backup, follower()]);
+        assert!(!is_healthy, "{text}");
+        assert!(text.contains("an earlier backup of topic orders"), "{text}");
+        assert!(text.contains("remote.log.delete.on.disable=true"), "{text}");
+    }
+
+    #[test]
     fn outage_is_one_problem() {
         let error = || Some("refused".to_owned());
         let late = RemoteEntry {

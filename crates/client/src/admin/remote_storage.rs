@@ -33,6 +33,10 @@ pub struct RemoteStorage {
     pub without_backup: BTreeSet<String>,
     /// The compacted topics that `remote.log.backup.topics` selects.
     pub selected: BTreeSet<String>,
+    /// The topics that are not backed up, because they have the configurations of Kafka Connect.
+    pub left_out: BTreeSet<String>,
+    /// Those of `left_out` of which the bucket has an earlier backup.
+    pub left_out_with_backup: BTreeSet<String>,
     /// The partitions by index, if one topic was asked for.
     pub partitions: BTreeMap<i32, TieredLog>,
     /// Whether some topics or partitions did not fit into a response.
@@ -121,6 +125,12 @@ impl TieredLog {
         }
     }
 
+    fn is_healthy(&self) -> bool {
+        self.overdue_partitions == 0
+            && self.waiting_partitions.is_empty()
+            && self.problems.is_empty()
+    }
+
     fn add(&mut self, broker: i32, entry: &RemoteEntry) {
         self.leaders += i64::from(entry.partition_count);
         self.has_unknown |= entry.unknown_partitions > 0;
@@ -147,6 +157,10 @@ impl RemoteStorage {
             .extend(std::mem::take(&mut response.topics_without_backup));
         self.selected
             .extend(std::mem::take(&mut response.selected_topics));
+        self.left_out
+            .extend(std::mem::take(&mut response.left_out_topics));
+        self.left_out_with_backup
+            .extend(std::mem::take(&mut response.left_out_topics_with_backup));
 
         for entry in &mut response.entries {
             if !response.has_bucket {
@@ -168,6 +182,14 @@ impl RemoteStorage {
                 log.uploaded_end_offset = log
                     .uploaded_end_offset
                     .max(known(entry.uploaded_end_offset));
+            }
+        }
+
+        // Only its leader knows that a topic is left out, so the other brokers report it as backed up.
+        for name in &self.left_out {
+            self.selected.remove(name);
+            if self.topics.get(name).is_some_and(TieredLog::is_healthy) {
+                self.topics.remove(name);
             }
         }
 
@@ -222,6 +244,14 @@ impl RemoteStorage {
             notes.push(format!(
                 "a restore would lack the compacted {}: backups need dohle.version 3 and remote.log.backup.topics",
                 topics(&self.without_backup)
+            ));
+        }
+
+        if !self.left_out.is_empty() {
+            notes.push(format!(
+                "Kafka Connect's configurations in {} are not backed up, because they may have passwords; to back \
+                 them up, add the exact name to remote.log.backup.topics",
+                topics(&self.left_out)
             ));
         }
 
@@ -335,6 +365,11 @@ impl RemoteStorage {
             findings.push(TieringFinding::Unguarded);
         }
 
+        if !self.left_out_with_backup.is_empty() {
+            let names = self.left_out_with_backup.iter().cloned().collect();
+            findings.push(TieringFinding::SecretsInBucket(names));
+        }
+
         let behind = working.filter_map(|(id, it)| Some((*id, it.backup_problem.as_ref()?)));
         findings.extend(
             together(behind)
@@ -376,6 +411,8 @@ pub enum TieringFinding {
     TokenFails(Vec<i32>, String),
     /// `dohle.version` is too low for the guards of the bucket.
     Unguarded,
+    /// The bucket has an earlier backup of these topics, which have the configurations of Kafka Connect.
+    SecretsInBucket(Vec<String>),
 }
 
 impl TieringFinding {
@@ -392,6 +429,7 @@ impl TieringFinding {
             Self::PartitionsWait(_) => FindingCode::WaitsForBucket,
             Self::TokenFails(..) => FindingCode::BucketTokenFails,
             Self::Unguarded => FindingCode::BucketUnguarded,
+            Self::SecretsInBucket(_) => FindingCode::BucketHasSecrets,
         }
     }
 
@@ -406,9 +444,9 @@ impl TieringFinding {
             | Self::TokenFails(ids, _) => Subject::Brokers(ids),
             Self::PartitionsWait(partitions) => Subject::Partitions(partitions),
             Self::Unguarded => Subject::Cluster,
-            Self::TopicsFailing(names, _) | Self::UploadsOverdue(names, _) => {
-                Subject::Topics(names)
-            }
+            Self::TopicsFailing(names, _)
+            | Self::UploadsOverdue(names, _)
+            | Self::SecretsInBucket(names) => Subject::Topics(names),
         }
     }
 
@@ -452,6 +490,11 @@ impl TieringFinding {
             Self::Unguarded => {
                 "Once no node has to go back to 0.2.0, check remote.log.backup.topics, and run \
                  `dohle kafka-features upgrade --feature dohle.version=3`."
+            }
+            Self::SecretsInBucket(_) => {
+                "Change the passwords of the connectors, and remove the backup with `dohle kafka-configs --alter \
+                 --topic TOPIC --add-config remote.log.delete.on.disable=true`. To keep it up to date instead, add the \
+                 topic's exact name to remote.log.backup.topics."
             }
         }
     }
@@ -518,6 +561,11 @@ impl fmt::Display for TieringFinding {
             ),
             Self::Unguarded => f.write_str(
                 "the bucket has no guards, so a copy of this cluster's disks can delete its records",
+            ),
+            Self::SecretsInBucket(names) => write!(
+                f,
+                "the bucket has an earlier backup of {}, which may show the passwords of Kafka Connect",
+                named("topic", names)
             ),
         }
     }

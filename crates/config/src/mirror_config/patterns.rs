@@ -47,6 +47,14 @@ impl NamePatterns {
         self.anchored.is_match(name)
     }
 
+    /// Whether a pattern is this very name. Its dots may be escaped.
+    #[must_use]
+    pub fn names(&self, name: &str) -> bool {
+        self.written
+            .iter()
+            .any(|pattern| pattern.replace("\\.", ".") == name)
+    }
+
     /// The patterns that match none of the names.
     pub fn unmatched<'a>(&self, names: impl Iterator<Item = &'a str>) -> Vec<&str> {
         let matched: BTreeSet<usize> = names.flat_map(|name| self.anchored.matches(name)).collect();

@@ -295,3 +295,19 @@ fn rules_for_tiered_topics_are_kafkas() {
         assert_eq!(check(TIERED, text), Ok(()), "{text}");
     }
 }
+
+#[test]
+fn only_its_very_name_names_a_topic_for_the_backups() {
+    for (list, expected) in [
+        (".*", false),
+        ("mm2-configs.*", false),
+        ("(mm2-configs.a.internal)?.*", false),
+        (".*,mm2-configs.a.internal", true),
+        (r"mm2-configs\.a\.internal", true),
+    ] {
+        let config = server(&format!("{BACKUP_TOPICS}={list}"));
+        let patterns = config.backup_topics().unwrap();
+        assert!(patterns.matches("mm2-configs.a.internal"), "{list}");
+        assert_eq!(patterns.names("mm2-configs.a.internal"), expected, "{list}");
+    }
+}

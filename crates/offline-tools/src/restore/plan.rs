@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
+use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use dohle_config::TopicConfig;
@@ -28,6 +29,8 @@ pub struct Plan {
     pub(super) image: Image,
     /// The topics of applications that are compacted in the new cluster.
     pub(super) compacted: BTreeSet<TopicId>,
+    /// The topics whose backups have configurations of Kafka Connect.
+    pub(super) of_connect: BTreeSet<TopicId>,
     /// All partitions with a folder, even if the metadata lacks them.
     pub(super) partitions: BTreeMap<PartitionKey, PartitionSurvey>,
     /// For each partition of `__consumer_offsets`, the time of its backup and the offsets as they are restored.
@@ -152,6 +155,7 @@ impl Plan {
             metadata,
             image,
             compacted,
+            of_connect: BTreeSet::new(),
             partitions,
             offsets: BTreeMap::new(),
             lowered_offsets: 0,
@@ -166,9 +170,37 @@ impl Plan {
             .flat_map(|topic| plan.damage_of(topic))
             .chain(tails.damage)
             .collect();
+        plan.of_connect = plan.find_connect_backups(store, out).await?;
         plan.read_offsets(store, out).await?;
 
         Ok(plan)
+    }
+
+    /// The brokers may have stopped adding to these backups long ago.
+    async fn find_connect_backups(
+        &self,
+        store: &Arc<Store>,
+        out: &mut dyn Write,
+    ) -> anyhow::Result<BTreeSet<TopicId>> {
+        // Connect refuses a topic with more partitions, and each look costs a download.
+        let restored = self
+            .compacted
+            .iter()
+            .filter_map(|id| self.restored_topic(*id));
+        let candidates: Vec<TopicId> = restored
+            .filter(|topic| topic.partition_count() == 1)
+            .map(|topic| topic.id)
+            .collect();
+
+        let look = |id: TopicId| async move {
+            let partition = store.partition(id, PartitionIndex(0));
+            let found = partition.begins_with_connect_secrets().await;
+            found.map(|is_found| is_found.then_some(id))
+        };
+
+        let looks = candidates.into_iter().map(look);
+        let found = with_progress("Reading backups", looks, out).await?;
+        Ok(found.into_iter().flatten().collect())
     }
 
     fn damage_of(&self, topic: &TopicImage) -> Vec<String> {

@@ -267,6 +267,12 @@ fn changes(plan: &Plan, config: &ServerConfig, brokers: usize) -> Vec<String> {
         );
     }
 
+    lines.extend(topics(
+        plan,
+        "Kafka Connect's configurations may be outdated, unless remote.log.backup.topics has named their topic",
+        |topic| plan.of_connect.contains(&topic.id),
+    ));
+
     if plan.lowered_offsets > 0 {
         lines.push(format!(
             "Committed offsets that move back to the end of their partition: {}",

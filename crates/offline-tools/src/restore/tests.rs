@@ -13,6 +13,8 @@ use dohle_metadata::config_resource_type::{BROKER, TOPIC};
 use dohle_metadata::features::METADATA_VERSION;
 use dohle_model::{LeaderEpoch, Offset, PartitionIndex, TopicId, Uuid};
 use dohle_protocol::Writer;
+use dohle_protocol::compression::Compression;
+use dohle_protocol::record_batch::BatchBuilder;
 use dohle_protocol::records::metadata::{
     ConfigRecord, FeatureLevelRecord, MetadataRecord, PartitionRecord, TopicRecord,
 };
@@ -271,6 +273,55 @@ fn rebuilt_manifest_begins_no_later_than_the_former_one() {
         let mut rebuilt = from(first_stored);
         manifest::succeed(&mut rebuilt, &from(5));
         assert_eq!(rebuilt, from(expected));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn plan_says_that_configurations_of_connect_are_missing_or_may_be_outdated() {
+    let bucket = SimulatedBucket::new(1);
+    let store = former_cluster(&bucket, "old").await;
+    let source = Source::find(Arc::clone(&bucket) as _, None).await.unwrap();
+    let compacting =
+        config("controller.quorum.bootstrap.servers=localhost:9093\nlog.cleanup.policy=compact\n");
+
+    let shown = async || {
+        let mut out = Vec::new();
+        let plan = Plan::read(&source, &compacting.topic_defaults, false, &mut out)
+            .await
+            .unwrap();
+        report::show(&plan, &compacting, 0, 0, &mut out).unwrap();
+        String::from_utf8(out).unwrap()
+    };
+
+    let plan = shown().await;
+    assert!(
+        plan.contains("Compacted topics come back empty: local\n"),
+        "{plan}"
+    );
+
+    let orders = store.partition(ORDERS, PartitionIndex(0));
+    let (mut manifest, _) = orders.manifest().await.unwrap().unwrap();
+    let id = manifest.segments[0].id;
+    manifest.is_backup = true;
+
+    let local = store.partition(TopicId(Uuid([2; 16])), PartitionIndex(0));
+    let index = bucket.content(&orders.index_key(id)).unwrap();
+    bucket.insert(&local.index_key(id), index);
+    local.write_manifest(&mut manifest, None).await.unwrap();
+
+    for (key, is_of_connect) in [("task-17", false), ("connector-shop", true)] {
+        let mut batch = BatchBuilder::new(Compression::None);
+        let value = r#"{"properties":{"password":"made-up"}}"#;
+        batch.record(0, Some(key.as_bytes()), Some(value.as_bytes()), &[]);
+        bucket.insert(&local.chunk_key(id, Offset(0)), batch.build());
+
+        let plan = shown().await;
+        assert!(plan.contains("from their backups: local\n"), "{plan}");
+        assert_eq!(
+            plan.contains("has named their topic: local\n"),
+            is_of_connect,
+            "{plan}"
+        );
     }
 }
 

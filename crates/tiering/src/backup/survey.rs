@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use bytes::Bytes;
 use dohle_model::{LeaderEpoch, Offset};
 
+use crate::connect::has_connect_secrets;
 use crate::encoding::checksum;
 use crate::error::TieringError;
 use crate::manifest::{Manifest, RemoteSegment};
@@ -182,6 +184,26 @@ impl RemotePartition {
         }
 
         Ok(survey)
+    }
+
+    /// Whether the first chunk of a backup has configurations of Kafka Connect. A damaged backup counts as one without.
+    ///
+    /// # Errors
+    /// If the bucket fails.
+    pub async fn begins_with_connect_secrets(&self) -> Result<bool, TieringError> {
+        let first = finding(self.first_chunk().await)?.unwrap_or_default();
+        Ok(first.is_some_and(|batches| has_connect_secrets(&batches)))
+    }
+
+    async fn first_chunk(&self) -> Result<Option<Bytes>, TieringError> {
+        let segments = self.manifest().await?.map(|(it, _)| it.segments);
+        let with_batches = segments.iter().flatten().find(|it| it.stored_bytes > 0);
+        let Some(segment) = with_batches else {
+            return Ok(None);
+        };
+
+        let key = self.chunk_key(segment.id, segment.id.base_offset);
+        self.get(&key).await.map(Some)
     }
 
     /// Returns the last stable offset at the end of the segment.

@@ -260,8 +260,13 @@ impl Pass<'_> {
             // The absence of a topic proves nothing, but the manifest of a deleted one goes after its grace period.
             None => summary.is_none(),
             Some(topic) => {
-                let is_uploaded = is_tiered(&image, &topic.name)
-                    || self.services.has_backup(&image, &topic.name) == Some(true);
+                // Only its leader knows that a partition is left out, but all can see that its backup was removed.
+                let config = self.services.topic_config(&image, &topic.name);
+                let is_removed = config.remote_log_delete_on_disable
+                    && summary.as_ref().is_none_or(|summary| !summary.is_backup);
+
+                let is_selected = self.services.has_backup(&image, &topic.name) == Some(true);
+                let is_uploaded = is_tiered(&image, &topic.name) || (is_selected && !is_removed);
                 !is_uploaded
                     && summary
                         .as_ref()

@@ -9,7 +9,7 @@
 use dohle_log::LogSnapshot;
 
 use super::leading::Leadership;
-use super::progress::CompactionHold;
+use super::progress::{CompactionHold, Progress};
 use super::{Backlog, ReplicaTask};
 use crate::error::TieringError;
 use crate::manifest::{Manifest, RemoteSegment, Retention};
@@ -44,6 +44,13 @@ impl ReplicaTask {
         &self,
         leadership: &mut Leadership,
     ) -> Result<Backlog, TieringError> {
+        if !leadership.is_screened {
+            leadership.is_screened = self.screen_beginning().await;
+        }
+        if self.replica.is_left_out(&self.partition) {
+            return Ok(Backlog::More);
+        }
+
         let result = self.advance_backup(leadership).await;
 
         let hold = match leadership.new_backup {
@@ -90,6 +97,24 @@ impl ReplicaTask {
         }
     }
 
+    /// Leaves the backup of a partition that is left out as it is, and deletes only what no manifest lists.
+    pub(super) async fn keep_backup(
+        &self,
+        leadership: &mut Leadership,
+    ) -> Result<Backlog, TieringError> {
+        if !leadership.has_claim() && !leadership.is_emptied {
+            self.claim_backup(leadership).await?;
+        }
+
+        if !leadership.has_claim() {
+            // An operator may have deleted the objects by hand.
+            *self.replica.progress.lock() = Progress::of(Some(leadership.epoch()));
+            return Ok(Backlog::None);
+        }
+
+        self.delete_garbage(leadership).await
+    }
+
     /// Removes the backup of a topic that is no longer to have one. A restore would mistake it for a recent one.
     pub(super) async fn end_backup(
         &self,
@@ -125,7 +150,10 @@ impl ReplicaTask {
         let (manifest, version) = remote.manifest().await?.unzip();
         let manifest = manifest.unwrap_or_default();
         let has_segments = manifest.listed().next().is_some();
-        let has_garbage = !has_segments && !manifest.unlisted.is_empty();
+
+        // The first upload of a partition that is left out may have been cut short, which only a listing shows.
+        let may_have_remains = version.is_some() && self.replica.is_left_out(&self.partition);
+        let has_garbage = !has_segments && (may_have_remains || !manifest.unlisted.is_empty());
 
         // Only the settings for tiering delete the segments of a tiered log, of which older metadata may know nothing.
         let is_given_up = has_segments && self.partition.config().remote_log_delete_on_disable;

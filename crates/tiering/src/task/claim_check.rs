@@ -98,6 +98,11 @@ fn leaders(
 impl ReplicaTask {
     /// Whether tails or segments share the history of all of this log, and have later records.
     async fn is_continued_in_bucket(&self) -> Result<bool, TieringError> {
+        // Its leader neither continues after its backup, nor sets that aside.
+        if self.replica.is_left_out(&self.partition) {
+            return Ok(false);
+        }
+
         let services = &self.replica.services;
         let remote = self.replica.remote()?;
 

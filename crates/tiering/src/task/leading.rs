@@ -40,6 +40,8 @@ pub(super) struct Leadership {
     /// Where the next upload from the active segment ends.
     pub(super) cut: Option<LogCut>,
     pub(super) new_backup: NewBackup,
+    /// Whether this leader has looked for secrets at the beginning of its log.
+    pub(super) is_screened: bool,
 }
 
 impl Leadership {
@@ -54,6 +56,7 @@ impl Leadership {
             unreadable: None,
             cut: None,
             new_backup: NewBackup::Unneeded,
+            is_screened: false,
         }
     }
 

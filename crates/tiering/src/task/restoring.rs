@@ -19,6 +19,7 @@ use crate::encoding::checksum;
 use crate::error::TieringError;
 use crate::manifest::{LocalLog, Manifest, RemoteSegment, SegmentId};
 use crate::segment_index::ChunkEntry;
+use crate::services::Duty;
 use crate::status::RemoteCount;
 use crate::store::retrying;
 use crate::tails::{LogEnd, Tail, batches_in, continuation};
@@ -42,6 +43,10 @@ impl ReplicaTask {
         wait: &mut Option<Restoration>,
     ) -> Result<(), TieringError> {
         wait.take_if(|wait| wait.epoch != epoch);
+
+        if wait.is_none() && self.replica.duty(&self.partition) == Duty::Backup {
+            self.screen_beginning().await;
+        }
 
         let wait = wait.get_or_insert(Restoration {
             epoch,
@@ -166,6 +171,11 @@ impl ReplicaTask {
         let services = &self.replica.services;
         // A rehearsal has gone its own way, and so has a cluster that was taken over.
         if !is_empty && services.only_reads() {
+            return false;
+        }
+
+        // The bucket has at most an old backup, which only serves a log without records of its own.
+        if !is_empty && self.replica.is_left_out(&self.partition) {
             return false;
         }
 

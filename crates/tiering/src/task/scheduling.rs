@@ -131,6 +131,12 @@ impl ReplicaTask {
         }
 
         let uploaded = self.upload(part, leadership.epoch()).await;
+
+        // That is no failure, and must raise no alert.
+        if matches!(uploaded, Err(TieringError::LeftOut)) {
+            return uploaded;
+        }
+
         self.replica.count_attempt(
             RemoteCount::CopyRequests,
             RemoteCount::CopyErrors,

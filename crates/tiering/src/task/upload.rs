@@ -105,6 +105,8 @@ impl ReplicaTask {
 
         // The permit stays here, so that a disk that hangs does not keep it.
         let (entry, bytes, has_gap) = self.read(part, read).await?;
+        self.screen(&bytes).await?;
+
         Ok(ReadChunk {
             entry,
             bytes,
@@ -250,7 +252,7 @@ impl ReplicaTask {
         is_fit.then_some(tail)
     }
 
-    /// Fills a tail. `None` if its records cannot be read, have a gap, or are much larger than was estimated.
+    /// Fills a tail. `None` if its records cannot be read, have a gap or secrets, or are much larger than was estimated.
     async fn read_batches(&self, tail: &mut Tail) -> Option<()> {
         self.sync().await.ok()?;
 
@@ -268,6 +270,7 @@ impl ReplicaTask {
                 .await
                 .ok()?;
 
+            self.screen(&chunk.bytes).await.ok()?;
             batches.extend_from_slice(&chunk.bytes);
 
             if chunk.has_gap || batches.len() as u64 > 2 * TAIL_BYTES_MAX {

@@ -109,6 +109,7 @@ finding_codes! {
     BucketsDiffer = "buckets-differ", Critical, FailsAndWaits;
     BucketDeletionFails = "bucket-deletion-fails", Warning, Fails;
     BucketTokenFails = "bucket-token-fails", Warning, Fails;
+    BucketHasSecrets = "bucket-has-secrets", Warning, Fails;
     MirrorSourceUnusable = "mirror-source-unusable", Warning, Fails;
     MirrorFailed = "mirror-failed", Critical, Fails;
     MirrorStalled = "mirror-stalled", Warning, Fails;
