@@ -95,7 +95,7 @@ impl ChangedKeys {
         self.producer_ids
     }
 
-    /// Whether ACLs were added or removed, or those for networks have taken effect.
+    /// Whether ACLs were added or removed.
     #[must_use]
     pub fn acls(&self) -> bool {
         self.acls

@@ -255,7 +255,7 @@ pub fn has_delegation_tokens(image: &Image) -> bool {
     has_metadata_version(image, DELEGATION_TOKENS_FROM)
 }
 
-/// Whether ACLs can have a network in CIDR notation as their host. Stored ones match no client before that.
+/// Whether new ACLs can have a network in CIDR notation as their host. Stored ones hold at any level.
 #[must_use]
 pub fn has_cidr_hosts(image: &Image) -> bool {
     has_metadata_version(image, CIDR_HOSTS_FROM)

@@ -665,11 +665,6 @@ impl Replay {
 
         self.touched.features.insert(record.name.clone());
 
-        if record.name == features::METADATA_VERSION {
-            let has_cidr_hosts = features::has_cidr_hosts(&self.to);
-            self.touched.acls |= self.to.acls.enable_networks(has_cidr_hosts);
-        }
-
         Ok(())
     }
 

@@ -73,13 +73,6 @@ pub(crate) fn adopt(
                 )?;
             }
 
-            for network in &found.ineffective_networks {
-                writeln!(
-                    out,
-                    "  The ACLs for {network} have no effect until you raise metadata.version to 4.4-IV1."
-                )?;
-            }
-
             writeln!(
                 out,
                 "  A copy of Apache Kafka's metadata stays in {}.",
@@ -154,13 +147,6 @@ fn describe_voter(
         out,
         "  Until all voters are converted, the quorum tolerates fewer failures. Convert them in one sitting."
     )?;
-
-    for network in &found.ineffective_networks {
-        writeln!(
-            out,
-            "  The ACLs for {network} have no effect until you raise metadata.version to 4.4-IV1."
-        )?;
-    }
 
     writeln!(
         out,

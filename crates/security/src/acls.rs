@@ -62,7 +62,6 @@ pub struct Acls {
     without_address: RedBlackTreeSetSync<Uuid>,
     /// The ids of the ACLs whose host is a network.
     for_networks: RedBlackTreeSetSync<Uuid>,
-    are_networks_enabled: bool,
 }
 
 impl Acls {
@@ -102,18 +101,12 @@ impl Acls {
         });
     }
 
-    /// Sets whether the ACLs for networks match clients, which at first they do not: all nodes of a cluster must agree
-    /// on that. Returns whether the setting has changed.
-    pub fn enable_networks(&mut self, are_enabled: bool) -> bool {
-        std::mem::replace(&mut self.are_networks_enabled, are_enabled) != are_enabled
-    }
-
     /// Whether decisions have to look for networks.
-    pub(crate) fn has_effective_networks(&self) -> bool {
-        self.are_networks_enabled && !self.for_networks.is_empty()
+    pub(crate) fn has_networks(&self) -> bool {
+        !self.for_networks.is_empty()
     }
 
-    /// The ACLs whose host is a network, whether or not those are enabled.
+    /// The ACLs whose host is a network.
     pub fn for_networks(&self) -> impl Iterator<Item = &Acl> {
         self.for_networks
             .iter()
@@ -123,11 +116,7 @@ impl Acls {
 
     /// The ACLs whose host matches no client, except those that `earlier` has, too.
     pub fn ineffective_since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a Acl> {
-        let disabled = (!self.are_networks_enabled).then_some(&self.for_networks);
-        let ids = disabled
-            .into_iter()
-            .chain([&self.without_address])
-            .flatten();
+        let ids = self.without_address.iter();
         let new = ids.filter(|id| !earlier.by_id.contains_key(*id));
         new.filter_map(|id| self.by_id.get(id)).map(|acl| &**acl)
     }
@@ -438,8 +427,6 @@ mod tests {
             first.insert(Uuid([number as u8; 16]), from(host));
         }
 
-        assert_eq!(named(&first, &Acls::default()), ["127.0.0.0/8", ""]);
-        assert!(first.enable_networks(true) && !first.enable_networks(true));
         assert_eq!(named(&first, &Acls::default()), [""]);
 
         let mut second = first.clone();

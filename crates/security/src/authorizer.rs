@@ -58,7 +58,7 @@ impl Authorizer {
             .matching(resource, name)
             .inspect(|_| is_mentioned = true);
 
-        let with_networks = acls.has_effective_networks();
+        let with_networks = acls.has_networks();
         for acl in matching.flat_map(|acls| acls.of_client((principal, host), with_networks)) {
             match acl.permission {
                 Permission::Deny if denies(acl, operation) => {
@@ -105,7 +105,7 @@ impl Authorizer {
             return true;
         }
 
-        let with_networks = acls.has_effective_networks();
+        let with_networks = acls.has_networks();
         let of_client = acls
             .of_type(resource)
             .flat_map(|acls| acls.of_client(client, with_networks));
@@ -271,8 +271,8 @@ mod tests {
     }
 
     #[test]
-    fn networks_match_their_addresses_once_they_are_enabled() {
-        let mut acls = acls(&[
+    fn networks_match_their_addresses() {
+        let acls = acls(&[
             "allow User:alice from 10.0.0.0/8 to READ on a",
             "deny User:* from 10.1.2.3/16 to READ on a",
             "allow User:alice from 10.1.0.1 to READ on a",
@@ -287,10 +287,6 @@ mod tests {
                 .authorize(acls, client, Operation::Read, (ResourceType::Topic, topic))
                 .is_allowed
         };
-
-        assert!(!may(&acls, "10.0.0.1", "a") && may(&acls, "10.1.0.1", "a"));
-
-        acls.enable_networks(true);
 
         for host in [
             "10.0.0.0",

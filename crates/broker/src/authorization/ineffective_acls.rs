@@ -2,7 +2,7 @@
 //! client.
 
 use dohle_quorum::DeltaSubscription;
-use dohle_security::{Acls, Cidr};
+use dohle_security::Acls;
 
 /// Logs a warning for each such ACL that the metadata has now or gets later, until the subscription ends.
 pub(crate) async fn warn_of_ineffective_acls(mut metadata: DeltaSubscription) {
@@ -16,14 +16,10 @@ pub(crate) async fn warn_of_ineffective_acls(mut metadata: DeltaSubscription) {
 
 fn warn(acls: &Acls, earlier: &Acls) {
     for acl in acls.ineffective_since(earlier) {
-        let reason = match acl.host.parse::<Cidr>() {
-            Ok(_) => "networks as hosts need metadata.version 4.4-IV1 or higher",
-            Err(_) => "its host is neither an IP address, a network nor *",
-        };
         tracing::warn!(
             permission = %acl.permission, principal = acl.principal, host = acl.host, operation = %acl.operation,
             resource = %acl.resource, pattern = %acl.pattern, name = acl.name,
-            "an ACL has no effect, because {reason}"
+            "an ACL has no effect, because its host is neither an IP address, a network nor *"
         );
     }
 }

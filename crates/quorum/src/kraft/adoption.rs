@@ -30,7 +30,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dohle_config::ServerConfig;
-use dohle_metadata::{Image, TopicImage, features};
+use dohle_metadata::{Image, TopicImage};
 use dohle_model::BrokerId;
 use dohle_seams::{Disk, OpenMode};
 
@@ -107,9 +107,6 @@ pub struct AdoptedMetadata {
     pub partitions: usize,
     /// The features whose levels are lowered: name, present level, new level.
     pub lowered: Vec<(String, i16, i16)>,
-    /// The networks that are hosts of ACLs, if `metadata.version` is too low for them. Kafka 4.4 enforces such ACLs at
-    /// any level.
-    pub ineffective_networks: BTreeSet<String>,
 }
 
 impl Adoption {
@@ -221,11 +218,6 @@ impl Adoption {
                 .iter()
                 .map(|(name, level)| (name.clone(), *level, new_level(name)))
                 .collect(),
-            ineffective_networks: if features::has_cidr_hosts(image) {
-                BTreeSet::new()
-            } else {
-                networks(image)
-            },
         })
     }
 

@@ -513,9 +513,6 @@ fn acls_and_accounts_are_kept() {
 
     write_folder(&disk, &log);
 
-    let found = plan(&disk).unwrap().found().unwrap();
-    assert_eq!(Vec::from_iter(found.ineffective_networks), ["10.0.0.0/8"]);
-
     let image = kafkas_image(&disk).unwrap();
     assert!(image.acls().len() == 1 && image.accounts().credential("bob", 1).is_some());
     assert!(image.accounts().token("t-1").is_some());

@@ -383,7 +383,7 @@ fn find(
     });
 
     let networks = networks(image);
-    if !is_at_least_4_4 && features::has_cidr_hosts(image) && !networks.is_empty() {
+    if !is_at_least_4_4 && !networks.is_empty() {
         return Err(ReleaseError::Networks(networks.into_iter().collect()));
     }
 
