@@ -435,7 +435,7 @@ impl Controller {
         request: &AlterUserScramCredentialsRequest,
     ) -> AlterUserScramCredentialsResponse {
         let context = context(&self.settings, &self.config, &self.decided, &self.voters);
-        let decision = credential_changes::alter_credentials(&context, request);
+        let decision = credential_changes::alter_credentials(&context, request, &mut self.tokens);
         self.adopt(decision)
     }
 

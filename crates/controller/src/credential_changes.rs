@@ -1,6 +1,6 @@
 //! AlterUserScramCredentials: adds, replaces and removes the credentials of users (KIP-554).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::alter_user_scram_credentials_request::{
@@ -16,12 +16,15 @@ use dohle_protocol::records::metadata::{
 use dohle_security::scram::{ITERATIONS_MAX, ITERATIONS_MIN, ScramHash};
 
 use crate::decision::{ApiError, Context, Decision};
+use crate::delegation_tokens::DelegationTokens;
 use crate::readable_records;
 
-/// Changes the credentials of each user, or of none of them if one has an error of its own.
+/// Changes the credentials of each user, or of none of them if one has an error of its own. A user that loses
+/// its last credential also loses its delegation tokens, with which it could still log in.
 pub(crate) fn alter_credentials(
     context: &Context<'_>,
     request: &AlterUserScramCredentialsRequest,
+    tokens: &mut DelegationTokens,
 ) -> Decision<AlterUserScramCredentialsResponse> {
     let readable = readable_records::check(context);
 
@@ -75,7 +78,33 @@ pub(crate) fn alter_credentials(
     };
     readable_records::announce(context, &records);
 
+    let deleted = deleted_users(context, &records);
+    if !deleted.is_empty() {
+        records.extend(tokens.remove_those_of(context.image, &deleted));
+    }
+
     Decision { records, response }
+}
+
+/// The users that have no credential after these records, of which each user has one.
+fn deleted_users(context: &Context<'_>, records: &[MetadataRecord]) -> BTreeSet<String> {
+    let removals = records.iter().filter_map(|record| match record {
+        MetadataRecord::RemoveUserScramCredential(removal) => Some(removal),
+        _ => None,
+    });
+
+    let accounts = context.image.accounts();
+    let is_last = |removal: &&RemoveUserScramCredentialRecord| {
+        let mut others = ScramHash::ALL
+            .into_iter()
+            .filter(|hash| hash.code() != removal.mechanism);
+        others.all(|hash| accounts.credential(&removal.name, hash.code()).is_none())
+    };
+
+    removals
+        .filter(is_last)
+        .map(|removal| removal.name.clone())
+        .collect()
 }
 
 fn delete(

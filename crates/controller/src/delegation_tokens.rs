@@ -1,7 +1,7 @@
 //! CreateDelegationToken, RenewDelegationToken and ExpireDelegationToken (KIP-48, KIP-373), and the removal of expired
 //! tokens. Times are milliseconds since 1970.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 
 use dohle_config::ServerConfig;
@@ -227,6 +227,24 @@ impl DelegationTokens {
     pub(crate) fn remove_expired(&mut self, image: &Image, now_ms: i64) -> Vec<MetadataRecord> {
         expired_tokens(image, now_ms)
             .take(RECORDS_MAX)
+            .map(|token| self.remove(token))
+            .collect()
+    }
+
+    /// Removes the tokens whose passwords these users have got: their own, and those that they have made for others.
+    pub(crate) fn remove_those_of(
+        &mut self,
+        image: &Image,
+        users: &BTreeSet<String>,
+    ) -> Vec<MetadataRecord> {
+        let is_theirs = |principal: &str| {
+            let name = principal.strip_prefix("User:");
+            name.is_some_and(|name| users.contains(name))
+        };
+
+        let tokens = image.accounts().tokens();
+        tokens
+            .filter(|token| is_theirs(&token.owner) || is_theirs(&token.requester))
             .map(|token| self.remove(token))
             .collect()
     }

@@ -8,7 +8,7 @@ use super::cluster::Cluster;
 
 /// Deletions have a name and a mechanism; upsertions have a name, a mechanism and iterations.
 #[track_caller]
-fn check(
+pub(super) fn check(
     cluster: &mut Cluster,
     deletions: &[(&str, i8)],
     upsertions: &[(&str, i8, i32)],

@@ -16,6 +16,7 @@ use dohle_seams::WallClock;
 use dohle_security::{ClientIdentity, Principal};
 
 use super::cluster::{Cluster, registration};
+use super::credential_changes::check;
 use crate::Requester;
 
 /// A clock that stands at the time that a test sets.
@@ -279,4 +280,24 @@ fn no_token_is_created_that_a_node_could_not_use() {
         fixture.create(&request(-1)),
         Err(ErrorCode::UnsupportedVersion)
     );
+}
+
+#[test]
+fn tokens_go_with_the_last_credential_of_their_owner_or_requester() {
+    for (name, tokens_left) in [("alice", 0), ("scheduler", 0), ("bob", 1)] {
+        let mut fixture = Fixture::new(SETTINGS, METADATA_VERSION_LEVEL);
+        fixture.create(&request(-1)).unwrap();
+
+        let cluster = &mut fixture.cluster;
+        let count = |cluster: &Cluster| cluster.committed.accounts().tokens().count();
+        let success = [(name, ErrorCode::None, "")];
+        check(cluster, &[], &[(name, 1, 4096)], &success);
+        check(cluster, &[], &[(name, 2, 4096)], &success);
+
+        check(cluster, &[(name, 1)], &[], &success);
+        assert_eq!(count(cluster), 1, "{name} can still log in");
+
+        check(cluster, &[(name, 2)], &[], &success);
+        assert_eq!(count(cluster), tokens_left, "{name}");
+    }
 }
