@@ -137,6 +137,7 @@ public final class Issuer {
 
     private static String token(String client, String scope) throws JoseException {
         var claims = new JwtClaims();
+        claims.setIssuer("issuer");
         claims.setSubject(client);
         claims.setAudience(client.equals("stranger") ? "another service" : "kafka");
         claims.setIssuedAtToNow();

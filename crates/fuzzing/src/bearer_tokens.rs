@@ -58,6 +58,7 @@ fn validator(keys: &[u8]) -> Validator {
         ),
         "sasl.oauthbearer.jwks.endpoint.url" => Some(format!("file:{KEYS_FILE}")),
         "sasl.oauthbearer.expected.audience" => Some("kafka".to_owned()),
+        "sasl.oauthbearer.allow.unverified.issuer" => Some("true".to_owned()),
         _ => None,
     };
 

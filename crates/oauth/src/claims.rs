@@ -108,22 +108,12 @@ pub(crate) struct ClaimRules {
 enum HandlerRules {
     Signed {
         issuer: Option<String>,
-        audiences: Audiences,
+        /// A token must name one of these. Empty if the operator accepts any audience.
+        audiences: Vec<String>,
     },
     Unsigned {
         scopes: Vec<String>,
     },
-}
-
-/// The audiences for which a listener accepts tokens.
-#[derive(Debug)]
-enum Audiences {
-    /// A token must name one of these.
-    Expected(Vec<String>),
-    /// No audience is configured. A token for another service must not pass, so it may name none.
-    None,
-    /// No audience is configured, and `sasl.oauthbearer.allow.unverified.audience` is set.
-    Any,
 }
 
 fn list(text: Option<String>, separator: char) -> Vec<String> {
@@ -138,30 +128,24 @@ fn list(text: Option<String>, separator: char) -> Vec<String> {
 impl ClaimRules {
     pub(crate) fn for_signed(settings: &Settings<'_>) -> Result<Self, SettingsError> {
         let text = |name: &str| settings.text(&format!("sasl.oauthbearer.{name}"));
-        let allows_any =
-            |claim: &str| settings.flag(&format!("sasl.oauthbearer.allow.unverified.{claim}"));
         let issuer = text("expected.issuer");
-        let expected = list(text("expected.audience"), ',');
+        let audiences = list(text("expected.audience"), ',');
 
-        // Kafka does not start in the two cases with a warning. Configurations of earlier releases must keep working.
-        if issuer.is_none() && !allows_any("issuer")? {
-            tracing::warn!(
-                "a listener accepts the tokens of any issuer: set sasl.oauthbearer.expected.issuer, or confirm this with \
-                 sasl.oauthbearer.allow.unverified.issuer=true"
-            );
+        // A provider signs the tokens of all its tenants and services with the same keys.
+        let mut unverified = Vec::new();
+        for (claim, is_expected) in [
+            ("issuer", issuer.is_some()),
+            ("audience", !audiences.is_empty()),
+        ] {
+            let is_waived = settings.flag(&format!("sasl.oauthbearer.allow.unverified.{claim}"))?;
+            if !is_expected && !is_waived {
+                unverified.push(claim);
+            }
         }
 
-        let audiences = if !expected.is_empty() {
-            Audiences::Expected(expected)
-        } else if allows_any("audience")? {
-            Audiences::Any
-        } else {
-            tracing::warn!(
-                "a listener accepts only tokens without an audience: set sasl.oauthbearer.expected.audience, or accept any \
-                 with sasl.oauthbearer.allow.unverified.audience=true"
-            );
-            Audiences::None
-        };
+        if !unverified.is_empty() {
+            return Err(SettingsError::UnverifiedClaims(unverified));
+        }
 
         Ok(Self {
             user_claim: text("sub.claim.name").unwrap_or_else(|| "sub".to_owned()),
@@ -222,14 +206,10 @@ impl ClaimRules {
                     .is_none_or(|issuer| token.claims["iss"] == *issuer);
                 require(is_of_issuer, TokenError::OtherIssuer)?;
 
-                let is_for_us = match audiences {
-                    Audiences::Expected(own) => token
+                let is_for_us = audiences.is_empty()
+                    || token
                         .texts("aud")
-                        .any(|named| own.iter().any(|own| own == named)),
-                    Audiences::None => !has("aud"),
-                    Audiences::Any => true,
-                };
-
+                        .any(|named| audiences.iter().any(|own| own == named));
                 require(is_for_us, TokenError::OtherAudience)?;
                 require(
                     token

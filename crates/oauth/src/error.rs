@@ -12,6 +12,13 @@ use crate::endpoint::REDIRECTIONS_MAX;
 use crate::settings::PACKAGE;
 use crate::{assertion, token_source, validator};
 
+fn for_each_claim(claims: &[&str], before: &str, after: &str) -> String {
+    let settings = claims
+        .iter()
+        .map(|claim| format!("sasl.oauthbearer.{before}{claim}{after}"));
+    Vec::from_iter(settings).join(" and ")
+}
+
 /// Why the settings of a listener or a client cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum SettingsError {
@@ -45,6 +52,14 @@ pub enum SettingsError {
         validator::UNSIGNED
     )]
     NoValidator,
+    /// A listener does not say which `issuer` or `audience` it expects, and the operator has not waived that.
+    #[error(
+        "the listener would accept tokens that the provider has signed for other tenants or services. Set {}, or \
+         accept the risk with {}",
+        for_each_claim(.0, "expected.", ""),
+        for_each_claim(.0, "allow.unverified.", "=true")
+    )]
+    UnverifiedClaims(Vec<&'static str>),
     /// A client has neither a service for tokens nor the claims of an unsigned one.
     #[error(
         "there is no token to log in with: set {} to {PACKAGE}{}, and {}",

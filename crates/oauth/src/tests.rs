@@ -25,6 +25,10 @@ use crate::settings::PACKAGE;
 
 const SIGNED: &str = "server.callback.handler.class=@OAuthBearerValidatorCallbackHandler";
 const UNSIGNED: &str = "server.callback.handler.class=@internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler";
+const WAIVERS: [&str; 2] = [
+    "oauthbearer.allow.unverified.issuer=true",
+    "oauthbearer.allow.unverified.audience=TRUE",
+];
 const KEYS_IN_FILE: &str = "oauthbearer.jwks.endpoint.url=file:///etc/the%20keys";
 
 #[derive(Debug)]
@@ -107,8 +111,10 @@ impl OAuthContext {
     }
 
     fn validator(&self, lines: &[&str]) -> Result<Validator, String> {
-        with_settings(lines, "", |settings| Validator::start(settings, self))
-            .map_err(|error| error.to_string())
+        with_settings(&[lines, &WAIVERS].concat(), "", |settings| {
+            Validator::start(settings, self)
+        })
+        .map_err(|error| error.to_string())
     }
 
     /// A token of alice for 100 seconds, with changed claims. Numbers are seconds from now.
@@ -166,23 +172,14 @@ async fn claims_decide_about_the_user_and_the_session() {
         ("", json!({"nbf": 31}), "not valid yet"),
         ("", json!({"sub": " "}), "has no name"),
         ("sub.claim.name=mail", json!({"mail": "bob"}), "bob for"),
-        ("", json!({"aud": "other"}), "claim aud"),
+        ("", json!({"aud": "other", "iss": "them"}), "alice for"),
+        ("expected.audience=a", json!({"aud": "other"}), "claim aud"),
         (
             "expected.audience=a, b",
             json!({"aud": ["other", "b"]}),
             "alice for",
         ),
         ("expected.audience=a", json!({}), "claim aud"),
-        (
-            "allow.unverified.audience=TRUE",
-            json!({"aud": "other"}),
-            "alice for",
-        ),
-        (
-            "allow.unverified.issuer=true",
-            json!({"aud": "other", "iss": "them"}),
-            "claim aud",
-        ),
         ("expected.issuer=us", json!({"iss": "us"}), "alice for"),
         ("expected.issuer=us", json!({"iss": "them"}), "claim iss"),
     ] {
@@ -191,6 +188,40 @@ async fn claims_decide_about_the_user_and_the_session() {
             .unwrap();
         let found = verdict(&validator, &oauth.login(1, &changes)).await;
         assert!(found.contains(expected), "{setting} {changes}: {found}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn issuer_and_audience_must_be_expected_or_waived() {
+    const ISSUER: &str = "oauthbearer.expected.issuer=us";
+    const AUDIENCE: &str = "oauthbearer.expected.audience=kafka";
+
+    let oauth = OAuthContext::with_key(1);
+    for (lines, missing) in [
+        (&[][..], &["issuer", "audience"][..]),
+        (&[ISSUER], &["audience"]),
+        (&[ISSUER, "oauthbearer.expected.audience= ,"], &["audience"]),
+        (&[WAIVERS[1]], &["issuer"]),
+        (&[ISSUER, WAIVERS[1]], &[]),
+        (&[ISSUER, AUDIENCE], &[]),
+    ] {
+        let lines = [lines, &[SIGNED, KEYS_IN_FILE]].concat();
+        let checked = with_settings(&lines, "", Validator::check_rules).err();
+        let started =
+            with_settings(&lines, "", |settings| Validator::start(settings, &oauth)).err();
+
+        for refusal in [checked, started] {
+            let refusal = refusal.map(|error| error.to_string()).unwrap_or_default();
+            for claim in ["issuer", "audience"] {
+                let names_ways_out = refusal.contains(&format!("expected.{claim}"))
+                    && refusal.contains(&format!("allow.unverified.{claim}=true"));
+                assert_eq!(
+                    names_ways_out,
+                    missing.contains(&claim),
+                    "{lines:?}: {refusal}"
+                );
+            }
+        }
     }
 }
 
@@ -337,7 +368,7 @@ async fn unsigned_tokens_need_their_handler_and_are_renewed() {
         (&[SIGNED, KEYS_IN_FILE], "write", "invalid: the algorithm"),
     ] {
         let options = format!("unsecuredValidatorRequiredScope={scope}");
-        let validator = with_settings(lines, &options, |settings| {
+        let validator = with_settings(&[lines, &WAIVERS].concat(), &options, |settings| {
             Validator::start(settings, &oauth)
         })
         .unwrap();

@@ -78,6 +78,17 @@ impl Validator {
         })
     }
 
+    /// Refuses rules for signed tokens that would let strangers in, as [`Self::start`] does, but fetches nothing.
+    ///
+    /// # Errors
+    /// If the issuer or the audience is neither expected nor waived, or a setting of the rules is invalid.
+    pub fn check_rules(settings: &Settings<'_>) -> Result<(), SettingsError> {
+        match settings.class(HANDLER, &[SIGNED, UNSIGNED])? {
+            Some(SIGNED) => ClaimRules::for_signed(settings).map(drop),
+            _ => Ok(()),
+        }
+    }
+
     /// Checks a client's first message. If no known key has signed its token, waits up to 5 seconds for the current
     /// keys.
     ///

@@ -145,7 +145,8 @@ impl Realm {
             "default.replication.factor=3\nmin.insync.replicas=2\n\
              sasl.enabled.mechanisms=OAUTHBEARER\nsasl.mechanism.inter.broker.protocol=OAUTHBEARER\n\
              sasl.mechanism.controller.protocol=OAUTHBEARER\nsasl.oauthbearer.jwks.endpoint.url={}/keys\n\
-             sasl.oauthbearer.expected.audience=kafka\nsuper.users=User:node;User:admin;User:load\n\
+             sasl.oauthbearer.expected.issuer=issuer\nsasl.oauthbearer.expected.audience=kafka\n\
+             super.users=User:node;User:admin;User:load\n\
              authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n",
             self.url
         );
