@@ -10,9 +10,10 @@ mod empty_passwords;
 mod frames;
 mod login;
 mod mechanisms;
+mod reserved_users;
 mod scram_users;
 mod token_logins;
 
 pub(crate) use authenticator::Authenticators;
-pub use checking::check_logins;
+pub use checking::{check_logins, check_token_rules};
 pub(crate) use scram_users::ScramUsers;

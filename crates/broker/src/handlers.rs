@@ -47,6 +47,7 @@ mod describe_lag;
 mod describe_lag_history;
 mod describe_log_dirs;
 mod describe_mirrors;
+pub(crate) mod describe_node_security;
 mod describe_open_transactions;
 mod describe_out_of_sync_replicas;
 mod describe_producers;
@@ -131,14 +132,14 @@ use dohle_protocol::messages::{
     DescribeClusterRequest, DescribeConfigsRequest, DescribeDamageRequest,
     DescribeDelegationTokenRequest, DescribeGroupLagRequest, DescribeGroupsRequest,
     DescribeLagHistoryRequest, DescribeLagRequest, DescribeLogDirsRequest, DescribeMirrorsRequest,
-    DescribeOpenTransactionsRequest, DescribeOutOfSyncReplicasRequest, DescribeProducersRequest,
-    DescribeProgramsRequest, DescribeQuorumOutageRequest, DescribeQuorumRequest,
-    DescribeRebalancesRequest, DescribeRemoteStorageRequest, DescribeShareGroupHealthRequest,
-    DescribeShareGroupOffsetsRequest, DescribeStrayPartitionsRequest,
-    DescribeTopicPartitionsRequest, DescribeTopicRulesRequest, DescribeTrafficRequest,
-    DescribeTransactionsRequest, DescribeUserScramCredentialsRequest, ElectLeadersRequest,
-    EndTxnRequest, ExpireDelegationTokenRequest, FetchLogStateRequest, FetchRepairRequest,
-    FindCoordinatorRequest, GetTelemetrySubscriptionsRequest, HeartbeatRequest,
+    DescribeNodeSecurityRequest, DescribeOpenTransactionsRequest, DescribeOutOfSyncReplicasRequest,
+    DescribeProducersRequest, DescribeProgramsRequest, DescribeQuorumOutageRequest,
+    DescribeQuorumRequest, DescribeRebalancesRequest, DescribeRemoteStorageRequest,
+    DescribeShareGroupHealthRequest, DescribeShareGroupOffsetsRequest,
+    DescribeStrayPartitionsRequest, DescribeTopicPartitionsRequest, DescribeTopicRulesRequest,
+    DescribeTrafficRequest, DescribeTransactionsRequest, DescribeUserScramCredentialsRequest,
+    ElectLeadersRequest, EndTxnRequest, ExpireDelegationTokenRequest, FetchLogStateRequest,
+    FetchRepairRequest, FindCoordinatorRequest, GetTelemetrySubscriptionsRequest, HeartbeatRequest,
     IncrementalAlterConfigsRequest, InitProducerIdRequest, InitializeShareGroupStateRequest,
     JoinGroupRequest, LeaveGroupRequest, ListConfigResourcesRequest, ListGroupsRequest,
     ListOffsetsRequest, ListPartitionReassignmentsRequest, ListTransactionsRequest,
@@ -281,6 +282,7 @@ handlers! {
     describe_lag_history: DescribeLagHistoryRequest,
     describe_log_dirs: DescribeLogDirsRequest,
     describe_mirrors: DescribeMirrorsRequest,
+    describe_node_security: DescribeNodeSecurityRequest,
     describe_open_transactions: DescribeOpenTransactionsRequest,
     describe_out_of_sync_replicas: DescribeOutOfSyncReplicasRequest,
     describe_producers: DescribeProducersRequest,

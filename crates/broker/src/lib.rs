@@ -51,7 +51,7 @@ mod settings;
 mod sharing;
 mod state;
 
-pub use authentication::check_logins;
+pub use authentication::{check_logins, check_token_rules};
 pub use dohle_controller::safe_shutdown_timeout;
 pub use node::broker_role::BrokerError;
 pub use node::connection_settings::SettingError;
@@ -62,6 +62,7 @@ pub use node::lifecycle::RegistrationError;
 pub use node::listeners::ListenError;
 pub use node::removed_directories::RemovedDirectory;
 pub use node::{Node, NodeError, NodeOptions};
+pub use process::inspection::Inspect;
 pub use process::listen::{Listen, UnusableStores};
 pub use process::loggers::{LogLevel, Loggers, ROOT, RememberedLevels};
 pub use settings::sasl::SaslConfigError;

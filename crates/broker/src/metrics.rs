@@ -274,6 +274,10 @@ metrics! {
         "By how much this broker's clock is ahead of most other brokers', if that is more than five minutes. Otherwise 0.";
     CLOCK_LAG = Gauge "dohle_clock_behind_seconds" [],
         "By how much this broker's clock is behind most other brokers', if it uses their time instead. Otherwise 0.";
+    CERTIFICATE_END = Gauge "dohle_certificate_not_after_timestamp_seconds" ["store"],
+        "When a key store or a trust store stops working, because a certificate ends. The label is its path.";
+    CERTIFICATE_START = Gauge "dohle_certificate_not_before_timestamp_seconds" ["store"],
+        "When the life of that certificate began.";
     MEMORY_BUDGET_USE = Gauge "dohle_memory_budget_used_ratio" ["budget"],
         "The used share of a [memory budget](memory-limit.md#what-a-node-stores): `partitions`, `coordinators` or `producers`. \
          Refusals begin at 1. Only on a broker with a memory limit.";

@@ -57,7 +57,9 @@ use crate::node::listeners::{ListenError, Listeners};
 use crate::node::safe_stop::SafeStop;
 use crate::outbound::controller_connections::ControllerConnections;
 use crate::outbound::dialer::Dialer;
+use crate::outbound::node_security::SecurityReporter;
 use crate::outbound::replica_connections::ReplicaConnections;
+use crate::process::inspection::Inspect;
 use crate::process::listen::Listen;
 use crate::process::loggers::Loggers;
 use crate::settings::sasl::SaslConfigError;
@@ -79,6 +81,8 @@ pub struct NodeOptions {
     pub bucket: Option<Arc<dyn Bucket>>,
     /// The loggers of the process.
     pub loggers: Arc<dyn Loggers>,
+    /// What the process knows about the security of the node.
+    pub inspection: Arc<dyn Inspect>,
     /// Opens the store of the metadata quorum in a given folder.
     pub open_store: OpenStore,
 }
@@ -243,6 +247,7 @@ impl Node {
             network,
             bucket,
             loggers,
+            inspection,
             open_store,
         } = options;
 
@@ -267,11 +272,19 @@ impl Node {
             network: Arc::clone(&network) as _,
             environment: environment.clone(),
         };
+        let dialer = Dialer::new(oauth, &config, &cluster_id)?;
+        let security = SecurityReporter {
+            inspection,
+            dialer: dialer.clone(),
+            runtime: environment.data_runtime.clone(),
+            config: Arc::clone(&config),
+        };
         let context = NodeContext {
             errors: Arc::default(),
             quota_manager: Arc::new(ClientQuotaManager::new(&config)),
             authorizer: AuditedAuthorizer::new(&config, &environment),
-            dialer: Dialer::new(oauth, &config, &cluster_id)?,
+            dialer,
+            security,
             environment,
             config,
             cluster_id,

@@ -9,6 +9,7 @@ mod idle_connections;
 mod kafka_controllers;
 pub(crate) mod login;
 pub(crate) mod lost_brokers;
+pub(crate) mod node_security;
 pub(crate) mod peers;
 pub(crate) mod reachable_brokers;
 pub(crate) mod replica_connections;

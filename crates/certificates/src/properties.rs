@@ -35,7 +35,8 @@ pub(crate) fn of_node(node: &Member, folder: &Path, password: &str, super_users:
          {stores}\
          ssl.client.auth=required\n\
          ssl.principal.mapping.rules=RULE:^CN=([^,]+).*$/$1/,DEFAULT\n\
-         super.users={super_users}\n"
+         super.users={super_users}\n\
+         reserved.users={super_users}\n"
     )
 }
 

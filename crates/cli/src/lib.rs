@@ -30,6 +30,7 @@ mod console;
 mod dev;
 mod empty_directories;
 mod former_loggers;
+mod inspection;
 mod jaas_file;
 mod log_levels;
 mod log_queue;
@@ -38,6 +39,7 @@ mod machine;
 mod mirror_security;
 mod monitoring;
 mod open_port;
+mod private_files;
 mod process_metrics;
 mod registry;
 mod restore;
@@ -105,6 +107,13 @@ pub fn main(commit: &'static str) -> ExitCode {
     };
 
     let _flush = log_queue::FinalFlush;
+
+    if matches!(
+        command_line.command,
+        Command::Storage(_) | Command::Recover(_) | Command::Restore(_)
+    ) {
+        private_files::deny_others();
+    }
 
     let result = match &command_line.command {
         Command::Server(options) => server::run(options, started),

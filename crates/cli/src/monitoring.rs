@@ -1,12 +1,14 @@
 //! Metrics for Prometheus and health checks, over HTTP.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_broker::metrics::{Family, HealthError, Kind, NodeMonitor, Sample, Value, Values};
-use dohle_http::server::{self, ServerOptions};
+use dohle_config::ServerConfig;
+use dohle_http::server::{self, Addresses, Port, ServerOptions, Service};
 use dohle_seams::{Environment, Offload, OffloadExt};
 use http_body_util::Full;
 use hyper::body::Incoming;
@@ -38,7 +40,52 @@ const INDEX: &str = "\
 /health/caught-up   200 once the node has caught up after its start, until then 503 and the reason
 ";
 
+const LOCAL_ONLY: &str = "\
+Only the node's own machine or container gets the metrics, which have the names of topics and groups. To open them, set
+monitoring.listener without monitoring.metrics.local.only.
+";
+
 type Page = (StatusCode, &'static str, Bytes);
+
+/// Where metrics and health are served, and to whom. A `monitoring.listener` beyond loopback is the operator's choice to
+/// show the metrics without a login.
+pub(crate) struct MonitoringPort {
+    port: Port,
+    /// Whether other machines get only the health checks.
+    has_local_metrics: bool,
+}
+
+impl MonitoringPort {
+    /// Reads the settings. `None` if the node has no such port. Blocks.
+    ///
+    /// # Errors
+    /// If a value cannot be used.
+    pub(crate) fn new(config: &ServerConfig) -> anyhow::Result<Option<Self>> {
+        if config.monitoring_listener().is_none() {
+            return Ok(None);
+        }
+
+        let text = |name: &str| {
+            let value = config.static_values().get(&format!("monitoring.{name}"))?;
+            Some(value.trim().to_owned()).filter(|value| !value.is_empty())
+        };
+
+        Ok(Some(Self {
+            port: Port::read(Service::Monitoring, &text)?,
+            has_local_metrics: Service::Monitoring.flag("metrics.local.only", &text)?,
+        }))
+    }
+
+    /// The reason why a request gets no metrics. `local` is the address that its caller has connected to.
+    fn refusal<B>(&self, local: IpAddr, request: &Request<B>) -> Option<String> {
+        if self.has_local_metrics && !local.to_canonical().is_loopback() {
+            return Some(LOCAL_ONLY.to_owned());
+        }
+
+        let checked = self.port.check_host(local, request.headers());
+        checked.err().map(|error| format!("{error}\n"))
+    }
+}
 
 /// The listener for metrics and health. It answers while the node is still starting.
 #[derive(Clone)]
@@ -48,29 +95,34 @@ pub(crate) struct Monitoring {
 }
 
 impl Monitoring {
-    /// Listens on `address` (`HOST:PORT`), if there is one. A node also works without: an error is only logged.
-    pub(crate) async fn start(address: Option<&str>, environment: &Environment) -> Self {
+    /// Listens on the port, if there is one. A busy port is only logged, because nodes on one machine share the default.
+    pub(crate) fn start(port: Option<MonitoringPort>, environment: &Environment) -> Self {
         let monitoring = Self {
             node: Arc::default(),
             offload: Arc::clone(&environment.offload),
         };
-        let Some(address) = address else {
-            return monitoring;
-        };
 
-        match TcpListener::bind(address).await {
-            Ok(listener) => {
-                tracing::info!(address, "serving metrics and health over HTTP");
-                environment
-                    .data_runtime
-                    .spawn(monitoring.clone().accept(listener));
-            }
-            Err(error) => {
-                tracing::warn!(%error, address, "no metrics and no health checks: cannot listen on monitoring.listener");
-            }
+        if let Some(port) = port
+            && let Err(error) = monitoring.listen(port, environment)
+        {
+            tracing::warn!(%error, "no metrics and no health checks: cannot listen on monitoring.listener");
         }
 
         monitoring
+    }
+
+    fn listen(&self, port: MonitoringPort, environment: &Environment) -> anyhow::Result<()> {
+        let listener = port.port.bind()?;
+        listener.set_nonblocking(true)?;
+        let listener = TcpListener::from_std(listener)?;
+
+        let address = listener.local_addr()?.to_string();
+        tracing::info!(address, "serving metrics and health over HTTP");
+
+        environment
+            .data_runtime
+            .spawn(self.clone().accept(listener, port));
+        Ok(())
     }
 
     /// Shows the state of a running node from now on.
@@ -78,25 +130,32 @@ impl Monitoring {
         drop(self.node.set(node));
     }
 
-    async fn accept(self, listener: TcpListener) {
+    async fn accept(self, listener: TcpListener, port: MonitoringPort) {
         let options = ServerOptions {
             name: "monitoring",
-            tls: None,
+            tls: port.port.tls(),
             connections_max: CONNECTIONS_MAX,
             head_time_max: REQUEST_MAX,
             single_request_time_max: Some(2 * REQUEST_MAX),
         };
 
         let monitoring = &self;
-        let respond =
-            |_, request: Request<Incoming>| async move { monitoring.respond(&request).await };
+        let respond = |addresses: Addresses, request: Request<Incoming>| {
+            let refusal = port.refusal(addresses.local, &request);
+            async move { monitoring.respond(&request, refusal).await }
+        };
         server::serve(listener, options, std::future::pending(), respond).await;
     }
 
-    async fn respond<B>(&self, request: &Request<B>) -> Response<Full<Bytes>> {
+    /// `refusal` keeps only the metrics from a caller, because health checks name any host.
+    async fn respond<B>(
+        &self,
+        request: &Request<B>,
+        refusal: Option<String>,
+    ) -> Response<Full<Bytes>> {
         let (status, content_type, body) = match *request.method() {
             // HAProxy's checks use OPTIONS by default.
-            Method::GET | Method::HEAD | Method::OPTIONS => self.page(request).await,
+            Method::GET | Method::HEAD | Method::OPTIONS => self.page(request, refusal).await,
             _ => (
                 StatusCode::METHOD_NOT_ALLOWED,
                 TEXT,
@@ -119,7 +178,7 @@ impl Monitoring {
         response
     }
 
-    async fn page<B>(&self, request: &Request<B>) -> Page {
+    async fn page<B>(&self, request: &Request<B>, refusal: Option<String>) -> Page {
         match request.uri().path() {
             "/" => (StatusCode::OK, TEXT, INDEX.into()),
             "/health/live" => (StatusCode::OK, TEXT, "live\n".into()),
@@ -150,6 +209,10 @@ impl Monitoring {
                 }
             }
             "/metrics" => {
+                if let Some(refusal) = refusal {
+                    return (StatusCode::FORBIDDEN, TEXT, refusal.into());
+                }
+
                 let accepted = request
                     .headers()
                     .get(ACCEPT)
@@ -307,7 +370,7 @@ mod tests {
             .body(())
             .unwrap();
 
-        let response = monitoring.respond(&request).await;
+        let response = monitoring.respond(&request, None).await;
         let content_type = response.headers()[CONTENT_TYPE]
             .to_str()
             .unwrap()
@@ -325,8 +388,7 @@ mod tests {
     #[tokio::test]
     async fn node_that_starts_is_live_but_not_ready() {
         let runtime = tokio::runtime::Handle::current();
-        let monitoring =
-            Monitoring::start(None, &Environment::live(runtime.clone(), runtime)).await;
+        let monitoring = Monitoring::start(None, &Environment::live(runtime.clone(), runtime));
         let ask = async |path| get(&monitoring, Method::GET, path, "*/*").await;
         assert_eq!(ask("/health/live").await.0, 200);
         assert_eq!(
@@ -378,6 +440,26 @@ mod tests {
         .await;
 
         assert_eq!(open.1, OPEN_METRICS);
+    }
+
+    #[test]
+    fn local_metrics_are_refused_to_other_machines() {
+        let request = Request::new(());
+        for (setting, local, is_served) in [
+            ("false", [192, 0, 2, 1], true),
+            ("true", [192, 0, 2, 1], false),
+            ("true", [127, 0, 0, 1], true),
+        ] {
+            let mut settings = dohle_config::Settings::built_in();
+            settings.set_override("monitoring.listener=:9404").unwrap();
+            settings
+                .set_override(&format!("monitoring.metrics.local.only={setting}"))
+                .unwrap();
+            let config = ServerConfig::resolve(&settings).unwrap().0;
+
+            let port = MonitoringPort::new(&config).unwrap().unwrap();
+            assert_eq!(port.refusal(local.into(), &request).is_none(), is_served);
+        }
     }
 
     fn sample(labels: &[&str], value: Value) -> Sample {

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use anyhow::Context;
 use dohle_bucket::{Bucket, BucketSettings};
 use dohle_config::ServerConfig;
-use dohle_offline_tools::Terminal;
 use dohle_offline_tools::restore::{self, ManifestOptions, NewNode, RestoreOptions};
+use dohle_offline_tools::{Terminal, keep_owners};
 use dohle_quorum_rocksdb::RocksDbStore;
 use dohle_seams::Environment;
 use dohle_seams::live::LiveDisk;
@@ -17,6 +17,10 @@ use crate::tcp_network::TcpNetwork;
 
 pub(crate) fn run(options: &RestoreOptions) -> anyhow::Result<ExitCode> {
     let config = &configuration::load_for_storage(&LiveDisk, &options.config)?;
+    keep_owners(config, || restore_node(options, config))
+}
+
+fn restore_node(options: &RestoreOptions, config: &ServerConfig) -> anyhow::Result<ExitCode> {
     with_terminal(async |environment, terminal| {
         let node = NewNode {
             environment,

@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::Context;
 use dohle_broker::{Loggers, Node, NodeOptions};
 use dohle_config::{AdvertisedAddress, ServerConfig};
+use dohle_http::server::Service;
 use dohle_offline_tools::log_directories;
 use dohle_quorum::MetadataLogStore;
 use dohle_quorum_rocksdb::RocksDbStore;
@@ -22,13 +23,14 @@ use tokio::time::Instant;
 
 use crate::command_line::ServerOptions;
 use crate::console::in_node::PendingConsole;
-use crate::monitoring::Monitoring;
+use crate::inspection::Inspection;
+use crate::monitoring::{Monitoring, MonitoringPort};
 use crate::registry::in_node::PendingRegistry;
 use crate::signals::Signals;
 use crate::tcp_network::TcpNetwork;
 use crate::{
-    advertised_names, allocator, configuration, empty_directories, log_queue, logging, tcp_network,
-    version,
+    advertised_names, allocator, configuration, empty_directories, log_queue, logging,
+    private_files, tcp_network, version,
 };
 
 /// How long the process waits for blocked threads after the node has shut down.
@@ -50,11 +52,21 @@ pub(crate) struct StartParameters {
     pub(crate) cluster_id: String,
     pub(crate) environment: Environment,
     pub(crate) loggers: Arc<dyn Loggers>,
+    pub(crate) inspection: Arc<Inspection>,
     /// The maximum number of open files, if there is a limit.
     pub(crate) open_files_max: Option<u64>,
 }
 
+/// The HTTP ports of a node whose settings are accepted.
+struct PendingPorts {
+    monitoring: Option<MonitoringPort>,
+    console: Option<PendingConsole>,
+    registry: Option<PendingRegistry>,
+}
+
 pub(crate) fn run(options: &ServerOptions, started: Instant) -> anyhow::Result<ExitCode> {
+    private_files::deny_others();
+
     // Pages of 2 MiB would waste most of the memory of a mostly idle node, whose bulk data is in the page cache. This
     // comes before the first thread, which logging starts.
     let small_pages = dohle_seams::os::use_small_pages();
@@ -68,6 +80,8 @@ pub(crate) fn run(options: &ServerOptions, started: Instant) -> anyhow::Result<E
     for warning in warnings {
         tracing::warn!("{warning}");
     }
+
+    dohle_broker::check_token_rules(&config)?;
 
     let open_files_max = raise_open_files_limit();
     adopt_memory_budget(&config);
@@ -101,8 +115,22 @@ pub(crate) fn run(options: &ServerOptions, started: Instant) -> anyhow::Result<E
     advertised_names::apply(&mut config, &LiveDisk);
 
     let has_file = options.config.is_some();
-    let console = PendingConsole::new(&config, has_file, &environment)?;
-    let registry = PendingRegistry::new(&config)?;
+    let inspection = Inspection::new(&config, &environment);
+    let monitoring = MonitoringPort::new(&config);
+    let console = PendingConsole::new(&config, has_file, &environment);
+    let registry = PendingRegistry::new(&config);
+    let ports = PendingPorts {
+        monitoring: inspection
+            .unless_closed(Service::Monitoring, monitoring)
+            .flatten(),
+        console: inspection
+            .unless_closed(Service::Console, console)
+            .flatten(),
+        registry: inspection
+            .unless_closed(Service::Registry, registry)
+            .flatten(),
+    };
+
     empty_directories::format(&LiveDisk, &config, options.config.as_ref())?;
 
     let cluster_id =
@@ -114,10 +142,11 @@ pub(crate) fn run(options: &ServerOptions, started: Instant) -> anyhow::Result<E
         cluster_id,
         environment,
         loggers,
+        inspection,
         open_files_max,
     };
 
-    let code = control.block_on(serve(start, console, registry, signals, started));
+    let code = control.block_on(serve(start, ports, signals, started));
 
     // If this takes too long, a second signal ends the process.
     data.shutdown(THREADS_END);
@@ -197,14 +226,14 @@ fn raise_open_files_limit() -> Option<u64> {
 
 async fn serve(
     start: StartParameters,
-    console: Option<PendingConsole>,
-    registry: Option<PendingRegistry>,
+    ports: PendingPorts,
     mut signals: Signals,
     started: Instant,
 ) -> anyhow::Result<ExitCode> {
     let config = start.config.clone();
     let cluster_id = start.cluster_id.clone();
-    let monitoring = Monitoring::start(config.monitoring_listener(), &start.environment).await;
+    let inspection = Arc::clone(&start.inspection);
+    let monitoring = Monitoring::start(ports.monitoring, &start.environment);
 
     let node = tokio::select! {
         node = start_node(start) => node?,
@@ -217,8 +246,14 @@ async fn serve(
     monitoring.observe(node.monitor());
 
     // Only now, so that they cannot take the port of one of the node's listeners.
-    let registry = registry.and_then(|registry| registry.start(node.listeners()));
-    let console = console.and_then(|console| console.start(node.listeners(), registry.as_ref()));
+    let registry = ports.registry.and_then(|registry| {
+        inspection.unless_closed(Service::Registry, registry.start(node.listeners()))
+    });
+    let console = ports.console.and_then(|console| {
+        let started = console.start(node.listeners(), registry.as_ref());
+        inspection.unless_closed(Service::Console, started)
+    });
+
     announce(&config, &cluster_id, &node, started);
     tell_service_manager(NotifyState::Ready);
 
@@ -353,6 +388,7 @@ async fn start_node(start: StartParameters) -> anyhow::Result<Node> {
         cluster_id,
         environment,
         loggers,
+        inspection,
         open_files_max,
     } = start;
 
@@ -373,6 +409,7 @@ async fn start_node(start: StartParameters) -> anyhow::Result<Node> {
         network,
         bucket,
         loggers,
+        inspection,
         open_store: Box::new(move |folder| open_store(folder, &*offload)),
     };
 

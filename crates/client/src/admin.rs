@@ -30,6 +30,7 @@ mod liveness;
 mod log_dirs;
 mod mirror_findings;
 pub mod mirrors;
+mod node_security;
 mod offset_reset;
 mod offsets;
 mod open_transactions;
@@ -100,6 +101,7 @@ pub use self::log_dirs::{
     LogDirDescription, LogDirMoves, Replica, ReplicaInfo, ReplicaLocation, ReplicaLocations,
 };
 pub use self::mirror_findings::{MirrorFinding, MirrorTrouble};
+pub use self::node_security::SecurityFinding;
 pub use self::offset_reset::{OffsetReset, OffsetResetPlan, ResetScope, ResetTarget};
 pub use self::offsets::{OffsetSpec, Offsets};
 pub use self::open_transactions::{

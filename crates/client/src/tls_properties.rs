@@ -28,7 +28,7 @@ pub(crate) fn client(
     warnings(properties).iter().for_each(|text| report(text));
 
     loop {
-        match ClientTls::new(&options) {
+        match ClientTls::renewing(options.clone()) {
             // Lists for Java often end with old suites. An empty list would allow all.
             Err(TlsError::CipherSuite(name, _))
                 if options.cipher_suites.iter().any(|other| *other != name) =>

@@ -9,6 +9,7 @@ use crate::value::Value;
 pub(crate) const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 pub(crate) const CLASS: &str = "authorizer.class.name";
 pub(crate) const SUPER_USERS: &str = "super.users";
+pub(crate) const RESERVED_USERS: &str = "reserved.users";
 pub(crate) const AUDIT_LOG: &str = "audit.log.file";
 const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 
@@ -23,9 +24,9 @@ pub struct AuthorizerSettings {
     pub audit_log: Option<PathBuf>,
 }
 
-/// An entry of `super.users` that is not a principal.
+/// An entry of `super.users` or `reserved.users` that is not a principal.
 #[derive(Debug, thiserror::Error)]
-#[error("{SUPER_USERS}: expected a string in format principalType:principalName but got {0}")]
+#[error("expected a string in format principalType:principalName but got {0}")]
 pub(crate) struct InvalidSuperUser(String);
 
 /// Parses `super.users`, which is separated by semicolons, because the names in certificates contain commas.
@@ -63,6 +64,14 @@ impl ServerConfig {
                 .filter(|path| !path.is_empty())
                 .map(PathBuf::from),
         })
+    }
+
+    /// `reserved.users`: the types and names of principals that no OAuth token and no Kerberos ticket can log in as.
+    #[must_use]
+    pub fn reserved_users(&self) -> Vec<(String, String)> {
+        let text = self.static_values().get(RESERVED_USERS);
+        // Checked at start.
+        parse_super_users(text.map_or("", String::as_str)).unwrap_or_default()
     }
 
     /// Whether this node keeps clients away from a resource that no ACL matches. Only then can the removal of a grant

@@ -16,7 +16,9 @@ use std::sync::Arc;
 
 use dohle_model::BrokerId;
 
-use crate::authorizer::{AUDIT_LOG, CLASS, STANDARD, SUPER_USERS, parse_super_users};
+use crate::authorizer::{
+    AUDIT_LOG, CLASS, RESERVED_USERS, STANDARD, SUPER_USERS, parse_super_users,
+};
 use crate::broker_values::BrokerValues;
 use crate::dynamic_layers::DynamicLayers;
 use crate::dynamic_rules::{is_secret_of_store, listener_property};
@@ -552,12 +554,14 @@ impl<'a> Resolution<'a> {
             format!("{CLASS}={class} is not supported: Java classes cannot be loaded. Use {CLASS}={STANDARD}")
         });
 
-        let super_users = self
-            .settings
-            .get(SUPER_USERS)
-            .map(|setting| parse_super_users(&setting.value));
-        if let Some(Err(error)) = super_users {
-            self.refuse(SUPER_USERS, error.to_string());
+        for name in [SUPER_USERS, RESERVED_USERS] {
+            let principals = self
+                .settings
+                .get(name)
+                .map(|it| parse_super_users(&it.value));
+            if let Some(Err(error)) = principals {
+                self.refuse(name, format!("{name}: {error}"));
+            }
         }
 
         for name in [SUPER_USERS, AUDIT_LOG] {

@@ -38,4 +38,4 @@ mod ui;
 pub use registry::SettingsError as RegistrySettingsError;
 pub use server::{Console, StartError};
 pub use sessions::{ClusterAccess, Identity};
-pub use settings::{DEFAULT_LISTENER, Settings, SettingsError};
+pub use settings::{Settings, SettingsError};

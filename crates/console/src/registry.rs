@@ -183,6 +183,17 @@ impl Registry {
         })
     }
 
+    /// Whether the operator's credentials go to another machine without encryption.
+    pub(crate) fn exposes_login(&self) -> bool {
+        self.servers.iter().any(|server| {
+            let host = server.url.host().unwrap_or_default().to_ascii_lowercase();
+            let is_protected =
+                server.url.scheme_str() == Some("https") || dohle_http::server::is_loopback(&host);
+
+            server.authorization.is_some() && !is_protected
+        })
+    }
+
     fn of(servers: Vec<Server>) -> Self {
         Self {
             servers,

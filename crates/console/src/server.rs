@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_client::PropertyError;
-use dohle_http::server::{self, ServerOptions, ServerThread};
+use dohle_http::server::{self, PortError, ServerOptions, ServerThread};
 
 use crate::context::Context;
 use crate::http::{Route, Service, Url};
@@ -18,8 +18,8 @@ use crate::settings::Settings;
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The address is busy, or not one of this machine.
-    #[error("the console cannot listen on {0}: {1}")]
-    Listen(SocketAddr, io::Error),
+    #[error(transparent)]
+    Listen(#[from] PortError),
     /// The client's properties cannot be used.
     #[error("{}", .0.message())]
     Client(PropertyError),
@@ -31,6 +31,7 @@ pub enum StartError {
 /// A running console. It stops when this is dropped.
 pub struct Console {
     url: String,
+    url_with_token: Option<String>,
     address: SocketAddr,
     thread: ServerThread,
 }
@@ -51,15 +52,24 @@ impl Console {
         routes: fn() -> Vec<Route>,
     ) -> Result<Self, StartError> {
         let admission =
-            Admission::new(&cluster, settings.is_exposed()).map_err(StartError::Client)?;
-        let listener = server::bind("console", settings.address, settings.is_default_address);
-        let listener = listener.map_err(|error| StartError::Listen(settings.address, error))?;
+            Admission::new(&cluster, settings.port.is_exposed()).map_err(StartError::Client)?;
+        let listener = settings.port.bind()?;
         let address = listener.local_addr()?;
-        let url = start_url(&settings, address, &admission);
+
+        let origin = origin(&settings, address);
+        let root = Url::root(settings.path_prefix());
+        let url = format!("{origin}{root}");
+        let url_with_token = match &admission {
+            Admission::StartToken(token) => {
+                let page = root.join("login").with(login::START_TOKEN, token.text());
+                Some(format!("{origin}{page}"))
+            }
+            Admission::Open(_) | Admission::Login(_) => None,
+        };
 
         let options = ServerOptions {
             name: "console",
-            tls: settings.tls.clone(),
+            tls: settings.port.tls(),
             connections_max: 256,
             head_time_max: Duration::from_secs(20),
             single_request_time_max: None,
@@ -83,6 +93,7 @@ impl Console {
 
         Ok(Self {
             url,
+            url_with_token,
             address,
             thread,
         })
@@ -91,7 +102,19 @@ impl Console {
     /// The address to open in a browser. It contains the start token if the console has one.
     #[must_use]
     pub fn url(&self) -> &str {
+        self.url_with_token.as_ref().unwrap_or(&self.url)
+    }
+
+    /// The address without the start token, for a log.
+    #[must_use]
+    pub fn public_url(&self) -> &str {
         &self.url
+    }
+
+    /// Whether visitors need the start token.
+    #[must_use]
+    pub fn has_token(&self) -> bool {
+        self.url_with_token.is_some()
     }
 
     /// The address of the listener.
@@ -106,25 +129,15 @@ impl Console {
     }
 }
 
-fn start_url(settings: &Settings, address: SocketAddr, admission: &Admission) -> String {
-    let scheme = settings.scheme();
+/// The scheme, the host and the port that browsers use.
+fn origin(settings: &Settings, address: SocketAddr) -> String {
+    let scheme = settings.port.scheme();
     let port = address.port();
-    let origin = match (&settings.proxy, settings.hosts.first()) {
+
+    match (settings.port.proxy(), settings.port.names().next()) {
         (Some(proxy), _) => proxy.origin.clone(),
         (None, Some(host)) => format!("{scheme}://{host}:{port}"),
         (None, None) if address.ip().is_unspecified() => format!("{scheme}://localhost:{port}"),
         (None, None) => format!("{scheme}://{address}"),
-    };
-
-    let root = Url::root(settings.path_prefix());
-
-    match admission {
-        Admission::StartToken(token) => {
-            format!(
-                "{origin}{}",
-                root.join("login").with(login::START_TOKEN, token.text())
-            )
-        }
-        Admission::Open(_) | Admission::Login(_) => format!("{origin}{root}"),
     }
 }

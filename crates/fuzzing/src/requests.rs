@@ -126,6 +126,7 @@ requests! {
     DescribeShareGroupOffsets DescribeShareGroupOffsetsRequest,
     DescribeStrayPartitions DescribeStrayPartitionsRequest,
     DescribeTopicRules DescribeTopicRulesRequest,
+    DescribeNodeSecurity DescribeNodeSecurityRequest,
     DescribeTopicPartitions DescribeTopicPartitionsRequest,
     DescribeTraffic DescribeTrafficRequest,
     DescribeTransactions DescribeTransactionsRequest,

@@ -87,8 +87,11 @@ impl HttpConnector {
             }
 
             let tls = match tls {
-                Tls::Stores(options) => self.offload.run(move || ClientTls::new(&options)).await,
-                Tls::Fixed(tls) => Ok(tls),
+                Tls::Stores(options, last) => {
+                    let read = self.offload.run(move || ClientTls::renewing(*options));
+                    read.await.inspect(|tls| *last.lock() = Some(tls.clone()))
+                }
+                Tls::Given(tls) => Ok(tls),
             };
             stream = tls
                 .and_then(|tls| tls.connect(host, stream))

@@ -3,11 +3,11 @@
 mod attempts;
 mod connections;
 mod listener;
+mod policy;
 mod thread;
 
 pub use self::attempts::LoginAttempts;
 pub use self::connections::{Addresses, ServerOptions, serve};
-pub use self::listener::{
-    KEY_STORE, ListenerAddress, bind, ip_address, own_client_tls, server_tls,
-};
+pub use self::listener::{KEY_STORE, own_client_tls, server_tls};
+pub use self::policy::{LOGIN_LIFETIME, Port, PortError, Proxy, Service, UnknownHost, is_loopback};
 pub use self::thread::ServerThread;

@@ -1,10 +1,12 @@
 //! How a client reaches its servers.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_security::jaas::JavaOptions;
 use dohle_tls::{ClientTls, TlsOptions};
 use hyper::Uri;
+use parking_lot::Mutex;
 
 use crate::error::SettingsError;
 use crate::proxies::Proxy;
@@ -21,9 +23,10 @@ pub struct ClientSettings {
 /// Where the keys and certificates of a connection come from.
 #[derive(Clone)]
 pub(crate) enum Tls {
-    /// Each connection reads the stores, so that operators can renew them at any time.
-    Stores(Box<TlsOptions>),
-    Fixed(ClientTls),
+    /// Each connection reads the stores, or the system's roots. What the last one has read is kept, so that the end of
+    /// its certificates is announced.
+    Stores(Box<TlsOptions>, Arc<Mutex<Option<ClientTls>>>),
+    Given(ClientTls),
 }
 
 impl ClientSettings {
@@ -31,7 +34,7 @@ impl ClientSettings {
     #[must_use]
     pub fn of_own_server(tls: Option<ClientTls>, connect_timeout: Duration) -> Self {
         Self {
-            tls: tls.map(Tls::Fixed),
+            tls: tls.map(Tls::Given),
             proxy: None,
             connect_timeout,
         }
@@ -66,7 +69,7 @@ impl ClientSettings {
             .then(|| TlsOptions::of_client(tls_setting))
             .transpose()?;
         Ok(Self {
-            tls: tls.map(Box::new).map(Tls::Stores),
+            tls: tls.map(|options| Tls::Stores(Box::new(options), Arc::default())),
             proxy: Proxy::of(options, url)?,
             connect_timeout,
         })

@@ -404,7 +404,7 @@ async fn each_new_connection_reads_the_trust_store() {
 
 #[tokio::test(start_paused = true)]
 #[expect(clippy::disallowed_methods, reason = "stores are on the real disk")]
-async fn a_client_of_the_own_server_trusts_what_the_key_store_had_at_the_start() {
+async fn a_client_of_the_own_server_trusts_only_what_the_key_store_has() {
     let servers = Servers::start();
     let folder = tempfile::tempdir().unwrap();
     for store in [folder.path().to_owned(), folder.path().join("both.pem")] {
@@ -425,14 +425,19 @@ async fn a_client_of_the_own_server_trusts_what_the_key_store_had_at_the_start()
         let text = |name: &str| (name == KEY_STORE).then(|| store.display().to_string());
         *servers.tls.lock() = server_tls(&text).unwrap();
 
-        let settings =
-            ClientSettings::of_own_server(own_client_tls(&text).unwrap(), CONNECT_TIMEOUT);
+        let own = own_client_tls(&text).unwrap();
+        let settings = ClientSettings::of_own_server(own.clone(), CONNECT_TIMEOUT);
         let client = HttpClient::new(
             settings,
             Arc::clone(&servers) as _,
             world(1, SimulatedDisk::new(1)).offload,
         );
+        assert_eq!(ask(&client, "https://service").await, "127.0.0.2");
+
         renew_store();
+        servers.tls.lock().iter().for_each(ServerTls::renew);
+        own.iter().for_each(dohle_tls::ClientTls::renew);
+        advance(REUSE_TIME_MAX).await;
         assert_eq!(ask(&client, "https://service").await, "127.0.0.2");
 
         servers.renew_certificate();

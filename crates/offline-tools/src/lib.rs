@@ -56,6 +56,7 @@ pub use crate::options::{
 };
 pub use crate::recover::{RecoverCommand, Terminal, recover};
 pub use crate::verify::VerifyOptions;
+pub use ownership::keep_owners;
 
 const LIVE_FILES: split::Files<'static> = split::Files {
     disk: &LiveDisk,
@@ -96,7 +97,9 @@ pub fn run(
         }
         StorageCommand::Format(options) => {
             let config = load(&options.config)?;
-            format::format(&LiveDisk, &LiveRandomness, &config, options, out)?;
+            keep_owners(&config, || {
+                format::format(&LiveDisk, &LiveRandomness, &config, options, out)
+            })?;
             Ok(ExitCode::SUCCESS)
         }
         StorageCommand::Verify(options) => verify::run(&live_disk(), options, out),
@@ -134,7 +137,7 @@ pub fn run(
 
             let finalize =
                 || adopt::finalize(&live_disk(), &config, options.dry_run, open_store, out);
-            ownership::keep(&config.metadata_log_dir, finalize)?;
+            keep_owners(&config, finalize)?;
             Ok(ExitCode::SUCCESS)
         }
         StorageCommand::Adopt(AdoptOptions {
@@ -144,14 +147,14 @@ pub fn run(
             let config = load(&options.config)?;
             split::check_not_split(&LiveDisk, &config)?;
             let adopt = || adopt::adopt(&live_disk(), &config, options.dry_run, open_store, out);
-            ownership::keep(&config.metadata_log_dir, adopt)?;
+            keep_owners(&config, adopt)?;
             Ok(ExitCode::SUCCESS)
         }
         StorageCommand::Release(options) => {
             let config = load(&options.handover.config)?;
             split::check_not_split(&LiveDisk, &config)?;
             let release = || release::release(&live_disk(), &config, options, open_store, out);
-            ownership::keep(&config.metadata_log_dir, release)?;
+            keep_owners(&config, release)?;
             Ok(ExitCode::SUCCESS)
         }
     }

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use dohle_client::admin::operation_name;
 use dohle_client::{Admin, ClientError, Cluster, Properties, Route};
-use dohle_http::server::LoginAttempts;
+use dohle_http::server::{LOGIN_LIFETIME, LoginAttempts};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::metadata_request::MetadataRequestTopic;
 use dohle_protocol::messages::{DescribeClusterRequest, MetadataRequest};
@@ -33,8 +33,6 @@ use crate::error::{ApiError, Code};
 use crate::server::CLIENT_ID;
 use crate::settings::Anonymous;
 
-/// For how long a login permits reading, before the brokers are asked again. Each change logs in again.
-const LOGIN_LIFETIME: Duration = Duration::from_secs(60);
 /// For how long a login permits reading while no broker answers.
 const LOGIN_LIFETIME_IN_OUTAGE: Duration = Duration::from_hours(24);
 /// For how long a known caller waits for the brokers to confirm the login. The check goes on after that.

@@ -39,4 +39,4 @@ mod subject;
 mod topic;
 
 pub use server::{Registry, StartError};
-pub use settings::{DEFAULT_LISTENER, Settings, SettingsError};
+pub use settings::Settings;

@@ -1,16 +1,16 @@
 //! Starts and stops the registry's thread.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use dohle_client::{Cluster, Properties, PropertyError};
-use dohle_http::server::{self, Addresses, ServerOptions, ServerThread};
+use dohle_http::server::{self, PortError, ServerOptions, ServerThread};
 use dohle_tls::ClientTls;
 
 use crate::access::Access;
 use crate::service::Service;
-use crate::settings::{Anonymous, Settings, SettingsError, invalid};
+use crate::settings::{Anonymous, Settings, invalid};
 use crate::topic::Topic;
 
 /// The `client.id` of all connections, unless the operator's properties have one.
@@ -27,15 +27,12 @@ const CERTIFICATES: [&str; 2] = ["ssl.keystore.location", "ssl.keystore.key"];
 /// Why the registry has not started.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The address is busy, or not one of this machine.
-    #[error("the schema registry cannot listen on {0}: {1}")]
-    Listen(SocketAddr, io::Error),
     /// The client's properties cannot be used.
     #[error("{}", .0.message())]
     Client(PropertyError),
-    /// The settings do not fit the client's properties.
+    /// The settings do not fit the client's properties, or the address cannot be used.
     #[error(transparent)]
-    Settings(#[from] SettingsError),
+    Port(#[from] PortError),
     /// The system refuses a thread or a file descriptor.
     #[error("cannot start the schema registry: {0}")]
     System(#[from] io::Error),
@@ -69,29 +66,21 @@ impl Registry {
             anonymous,
         } = Client::new(&settings, &properties, |text| tracing::warn!("{text}"))?;
 
-        let listener = server::bind("schema registry", settings.address, settings.takes_any_port);
-        let listener = listener.map_err(|error| StartError::Listen(settings.address, error))?;
+        let listener = settings.port.bind()?;
         let mut address = listener.local_addr()?;
-        if !address.ip().is_loopback() {
-            warn_of_exposure(&settings, has_logins, anonymous);
+        let is_open = matches!(anonymous, Anonymous::Write | Anonymous::WriteWithoutAcls);
+        if is_open && settings.port.is_exposed() {
+            tracing::warn!(%address, "anyone who reaches the schema registry can change it without a login");
         }
 
         if address.ip().is_unspecified() {
             address.set_ip(Ipv4Addr::LOCALHOST.into());
         }
 
-        let url = format!(
-            "{}://{address}",
-            if settings.tls.is_some() {
-                "https"
-            } else {
-                "http"
-            }
-        );
-
+        let url = format!("{}://{address}", settings.port.scheme());
         let options = ServerOptions {
             name: "schema registry",
-            tls: settings.tls,
+            tls: settings.port.tls(),
             connections_max: 1024,
             head_time_max: Duration::from_secs(30),
             single_request_time_max: None,
@@ -107,11 +96,11 @@ impl Registry {
                     settings.former_states_max,
                 );
                 let service = Service::new(
+                    settings.port,
                     topic,
                     Access::new(properties, cluster, has_logins, anonymous),
                 );
-                let respond =
-                    |addresses: Addresses, request| service.respond(addresses.peer, request);
+                let respond = |addresses, request| service.respond(addresses, request);
                 tokio::select! {
                     () = server::serve(listener, options, stop, respond) => {}
                     never = service.topic.follow() => match never {},
@@ -189,6 +178,9 @@ impl Client {
             .trim()
             .to_ascii_uppercase();
         let has_logins = protocol.starts_with("SASL_");
+        if has_logins {
+            settings.port.check_logins()?;
+        }
 
         let has_certificate = protocol == "SSL"
             && CERTIFICATES
@@ -209,7 +201,7 @@ fn anonymous_access(
     chosen: Option<Anonymous>,
     has_logins: bool,
     has_certificate: bool,
-) -> Result<Anonymous, SettingsError> {
+) -> Result<Anonymous, PortError> {
     match chosen {
         None if has_logins => Ok(Anonymous::None),
         None if !has_certificate => Ok(Anonymous::WriteWithoutAcls),
@@ -219,18 +211,6 @@ fn anonymous_access(
              which gives every caller the registry's own rights",
         )),
         _ => Ok(chosen.unwrap_or(Anonymous::None)),
-    }
-}
-
-fn warn_of_exposure(settings: &Settings, has_logins: bool, anonymous: Anonymous) {
-    let address = settings.address;
-
-    if has_logins && settings.tls.is_none() {
-        tracing::warn!(%address, "passwords reach the schema registry unencrypted: set registry.ssl.keystore.location");
-    }
-
-    if matches!(anonymous, Anonymous::Write | Anonymous::WriteWithoutAcls) {
-        tracing::warn!(%address, "anyone who reaches the schema registry can change it without a login");
     }
 }
 

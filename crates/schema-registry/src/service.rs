@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dohle_http::server::{Addresses, Port};
 use dohle_seams::live::LiveRandomness;
 use dohle_seams::{Backoff, jitter};
 use http_body_util::Full;
@@ -35,6 +36,7 @@ const CHANGE_TIME_MAX: Duration = Duration::from_secs(20);
 const RECORD_AGAIN: Duration = Duration::from_secs(2);
 
 pub(crate) struct Service {
+    port: Port,
     pub(crate) topic: Topic,
     access: Rc<Access>,
     bodies: Bodies,
@@ -43,8 +45,9 @@ pub(crate) struct Service {
 }
 
 impl Service {
-    pub(crate) fn new(topic: Topic, access: Access) -> Self {
+    pub(crate) fn new(port: Port, topic: Topic, access: Access) -> Self {
         Self {
+            port,
             topic,
             access: Rc::new(access),
             bodies: Bodies::new(),
@@ -54,23 +57,23 @@ impl Service {
 
     pub(crate) async fn respond(
         &self,
-        peer: IpAddr,
+        addresses: Addresses,
         request: Request<Incoming>,
     ) -> Response<Full<Bytes>> {
         let (head, mut body) = request.into_parts();
         // Such a client waits for permission to send its body, and takes a refusal instead.
         let asks_first = head.headers.contains_key(EXPECT);
         let is_reading = head.method == Method::GET;
-        let answer = self
-            .answer(peer, head, &mut body)
-            .await
-            .and_then(|answer| match answer {
-                Answer::Json(list) if is_reading && list.is_array() => {
-                    self.bodies.hold_list(list.to_string())
-                }
-                Answer::Json(value) => Ok(value.to_string().into()),
-                Answer::Text(text) => Ok(text.into()),
-            });
+        let answer =
+            self.answer(addresses, head, &mut body)
+                .await
+                .and_then(|answer| match answer {
+                    Answer::Json(list) if is_reading && list.is_array() => {
+                        self.bodies.hold_list(list.to_string())
+                    }
+                    Answer::Json(value) => Ok(value.to_string().into()),
+                    Answer::Text(text) => Ok(text.into()),
+                });
 
         if !asks_first {
             body::discard(&mut body).await;
@@ -108,10 +111,14 @@ impl Service {
 
     async fn answer(
         &self,
-        peer: IpAddr,
+        Addresses { local, peer }: Addresses,
         head: Parts,
         body: &mut Incoming,
     ) -> Result<Answer, ApiError> {
+        self.port
+            .check_host(local, &head.headers)
+            .map_err(|error| Code::Forbidden.because(error.to_string()))?;
+
         // Otherwise any web page could change the registry of a developer who visits it.
         if head.headers.contains_key(ORIGIN) {
             return Err(Code::Forbidden.because(

@@ -1,33 +1,18 @@
 //! The `registry.*` properties, which a node and `dohle registry` have in common.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-
-use dohle_http::server::{KEY_STORE, ListenerAddress, own_client_tls, server_tls};
+use dohle_http::server::{Port, PortError, Service, own_client_tls};
 use dohle_model::TopicName;
-use dohle_tls::{ClientTls, ServerTls};
+use dohle_tls::ClientTls;
 
 use crate::topic::guard_name;
 
-/// The address of a registry without `registry.listener`. The port is Confluent's.
-pub const DEFAULT_LISTENER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8081);
 const DEFAULT_TOPIC: &str = "_schemas";
 const DEFAULT_REPLICATION_FACTOR: i16 = 3;
 /// Each failed attempt at a restore is a further loss, and each state takes the memory of all its schemas.
 const FORMER_STATES_MAX: usize = 8;
 
-/// A property has a value that cannot be used. The message contains no secret.
-#[derive(Debug, thiserror::Error)]
-#[error("registry.{name}: {reason}")]
-pub struct SettingsError {
-    name: &'static str,
-    reason: String,
-}
-
-pub(crate) fn invalid(name: &'static str, reason: impl ToString) -> SettingsError {
-    SettingsError {
-        name,
-        reason: reason.to_string(),
-    }
+pub(crate) fn invalid(name: &'static str, reason: impl ToString) -> PortError {
+    Service::Registry.invalid(name, reason)
 }
 
 /// What a caller without credentials may do.
@@ -45,10 +30,7 @@ pub(crate) enum Anonymous {
 /// How the registry serves its callers.
 #[derive(Debug)]
 pub struct Settings {
-    pub(crate) address: SocketAddr,
-    /// Whether a free port may replace a busy one.
-    pub(crate) takes_any_port: bool,
-    pub(crate) tls: Option<ServerTls>,
+    pub(crate) port: Port,
     /// What a client needs for HTTPS. Only a console needs it, so an error does not stop the registry.
     pub(crate) client_tls: Result<Option<ClientTls>, String>,
     pub(crate) topic: String,
@@ -65,16 +47,12 @@ impl Settings {
     ///
     /// # Errors
     /// If a value cannot be used.
-    pub fn read(property: &dyn Fn(&str) -> Option<String>) -> Result<Self, SettingsError> {
+    pub fn read(property: &dyn Fn(&str) -> Option<String>) -> Result<Self, PortError> {
         let text = |name: &str| {
             let value = property(&format!("registry.{name}"))?;
             Some(value.trim().to_owned()).filter(|value| !value.is_empty())
         };
-        let listener =
-            text("listener").map(|value| ListenerAddress::parse(&value, DEFAULT_LISTENER));
-        let listener = listener
-            .transpose()
-            .map_err(|reason| invalid("listener", reason))?;
+        let port = Port::read(Service::Registry, &text)?;
 
         let topic = text("topic").unwrap_or_else(|| DEFAULT_TOPIC.to_owned());
         for name in [&topic, &guard_name(&topic)] {
@@ -111,9 +89,7 @@ impl Settings {
         };
 
         Ok(Self {
-            address: listener.map_or(DEFAULT_LISTENER, |listener| listener.address),
-            takes_any_port: false,
-            tls: server_tls(&text).map_err(|reason| invalid(KEY_STORE, reason))?,
+            port,
             client_tls: own_client_tls(&text),
             topic,
             replication_factor,
@@ -131,11 +107,11 @@ impl Settings {
         }
     }
 
-    /// Lets a free port replace a busy one.
+    /// Lets a free port replace a busy default one.
     #[must_use]
     pub fn on_any_port(self) -> Self {
         Self {
-            takes_any_port: true,
+            port: self.port.or_any_port(),
             ..self
         }
     }

@@ -55,6 +55,11 @@ impl CertifiedKeys {
         certificates.filter_map(|certificate| trust::parse(certificate).ok())
     }
 
+    /// The certificates of each key, beginning with its own.
+    pub(crate) fn chains(&self) -> Vec<Vec<X509Certificate<'_>>> {
+        self.0.iter().map(|key| chain_of(key)).collect()
+    }
+
     /// Whether newer keys have the names of these, apart from changes that are allowed.
     pub(crate) fn permit(&self, newer: &Self, allowed: NameChanges) -> Result<(), TlsError> {
         if allowed.distinguished && allowed.alternative {
@@ -114,11 +119,7 @@ impl CertifiedKeys {
         }
 
         let flaws = |key: &&Arc<CertifiedKey>| {
-            let chain: Vec<_> = key
-                .cert
-                .iter()
-                .filter_map(|certificate| trust::parse(certificate).ok())
-                .collect();
+            let chain = chain_of(key);
             let permits_purpose = chain
                 .first()
                 .is_some_and(|own| check_end_entity_usage(own, purpose).is_ok());
@@ -170,6 +171,13 @@ impl ResolvesClientCert for CertifiedKeys {
     fn has_certs(&self) -> bool {
         !self.0.is_empty()
     }
+}
+
+fn chain_of(key: &CertifiedKey) -> Vec<X509Certificate<'_>> {
+    let certificates = key.cert.iter();
+    certificates
+        .filter_map(|certificate| trust::parse(certificate).ok())
+        .collect()
 }
 
 /// Finds the certificate of the key among those in the store, and those of its issuers. Their order in the store does

@@ -19,8 +19,10 @@ use crate::cipher_suites;
 use crate::error::TlsError;
 use crate::options::{ClientAuth, NameChanges, TlsOptions};
 use crate::path::Purpose;
+use crate::renewal::{End, Renewal, StoreVersion, TlsSettings};
 use crate::stream::TlsStream;
 use crate::trust::TrustStore;
+use crate::validity::{self, StoreValidity};
 use crate::verifiers::{ClientVerifier, ServerVerifier};
 
 /// Accepts TLS connections. Clones share their keys and certificates.
@@ -28,12 +30,14 @@ use crate::verifiers::{ClientVerifier, ServerVerifier};
 pub struct ServerTls {
     served: Arc<ArcSwap<ServerSettings>>,
     rules: Option<Arc<PrincipalRules>>,
+    renewal: Option<Arc<Renewal>>,
 }
 
 /// The settings of new connections.
 struct ServerSettings {
     config: Arc<ServerConfig>,
     keys: Arc<CertifiedKeys>,
+    validities: Vec<StoreValidity>,
 }
 
 impl fmt::Debug for ServerTls {
@@ -43,7 +47,19 @@ impl fmt::Debug for ServerTls {
 }
 
 impl ServerTls {
-    /// Reads the stores.
+    /// Reads the stores, and again within seconds whenever they or the settings change.
+    ///
+    /// # Errors
+    /// As for [`Self::new`], and if the settings cannot be read.
+    pub fn renewing(settings: impl TlsSettings) -> Result<Self, TlsError> {
+        let version = StoreVersion::of(&settings)?;
+        let tls = Self::new(version.options())?;
+
+        let renewal = Some(Renewal::start(End::Server(tls.clone()), settings, version));
+        Ok(Self { renewal, ..tls })
+    }
+
+    /// Reads the stores once.
     ///
     /// # Errors
     /// If a store cannot be read, or a setting is not supported.
@@ -51,6 +67,7 @@ impl ServerTls {
         Ok(Self {
             served: Arc::new(ArcSwap::new(Arc::new(ServerSettings::new(options)?))),
             rules: None,
+            renewal: None,
         })
     }
 
@@ -79,13 +96,22 @@ impl ServerTls {
     /// # Errors
     /// As for [`Self::new`].
     pub fn reload(&self, options: &TlsOptions) -> Result<(), TlsError> {
-        self.reload_within(
-            options,
-            NameChanges {
-                distinguished: true,
-                alternative: true,
-            },
-        )
+        self.reload_within(options, NameChanges::ANY)
+    }
+
+    /// Takes changed stores at once, if it is [renewing](Self::renewing). Logs those that cannot be used. Blocks.
+    pub fn renew(&self) {
+        self.renewal.iter().for_each(|renewal| renewal.renew());
+    }
+
+    /// The stores in use, if it is [renewing](Self::renewing). Blocks while they are read.
+    #[must_use]
+    pub fn version(&self) -> Option<StoreVersion> {
+        self.renewal.as_ref().map(|renewal| renewal.in_use())
+    }
+
+    pub(crate) fn validities(&self) -> Vec<StoreValidity> {
+        self.served.load().validities.clone()
     }
 
     /// Like [`Self::reload`], but refuses certificates whose names have changed in a way that is not allowed.
@@ -128,11 +154,19 @@ impl ServerSettings {
         let keys = Arc::new(CertifiedKeys::load(options, &provider)?.ok_or(TlsError::NoKeys)?);
         let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&versions)?;
-        let builder = match options.client_auth {
-            ClientAuth::None => builder.with_no_client_auth(),
+        let trust = match options.client_auth {
+            ClientAuth::None => None,
             ClientAuth::Required if options.trust.is_none() => return Err(TlsError::NoTrust),
-            client_auth => {
-                let trust = TrustStore::load(options.trust.as_ref(), &provider)?;
+            _ => Some(TrustStore::load(options.trust.as_ref(), &provider)?),
+        };
+
+        let trusted = trust.iter().flat_map(TrustStore::contents);
+        let validities = validity::of_stores(options, &keys.chains(), &Vec::from_iter(trusted));
+
+        let client_auth = options.client_auth;
+        let builder = match trust {
+            None => builder.with_no_client_auth(),
+            Some(trust) => {
                 builder.with_client_cert_verifier(Arc::new(ClientVerifier { trust, client_auth }))
             }
         };
@@ -145,13 +179,27 @@ impl ServerSettings {
 
         let config = Arc::new(config);
         ServerConnection::new(Arc::clone(&config))?;
-        Ok(Self { config, keys })
+        Ok(Self {
+            config,
+            keys,
+            validities,
+        })
     }
 }
 
 /// Opens TLS connections. Clones share their keys and certificates.
 #[derive(Clone)]
-pub struct ClientTls(Arc<ArcSwap<ClientConfig>>);
+pub struct ClientTls {
+    used: Arc<ArcSwap<ClientSettings>>,
+    renewal: Option<Arc<Renewal>>,
+}
+
+/// The settings of new connections.
+struct ClientSettings {
+    config: Arc<ClientConfig>,
+    keys: Option<Arc<CertifiedKeys>>,
+    validities: Vec<StoreValidity>,
+}
 
 impl fmt::Debug for ClientTls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -160,12 +208,27 @@ impl fmt::Debug for ClientTls {
 }
 
 impl ClientTls {
-    /// Reads the stores.
+    /// Reads the stores, and again within seconds whenever they or the settings change.
+    ///
+    /// # Errors
+    /// As for [`Self::new`], and if the settings cannot be read.
+    pub fn renewing(settings: impl TlsSettings) -> Result<Self, TlsError> {
+        let version = StoreVersion::of(&settings)?;
+        let tls = Self::new(version.options())?;
+
+        let renewal = Some(Renewal::start(End::Client(tls.clone()), settings, version));
+        Ok(Self { renewal, ..tls })
+    }
+
+    /// Reads the stores once.
     ///
     /// # Errors
     /// If a store cannot be read, or a setting is not supported.
     pub fn new(options: &TlsOptions) -> Result<Self, TlsError> {
-        Ok(Self(Arc::new(ArcSwap::new(client_config(options)?))))
+        Ok(Self {
+            used: Arc::new(ArcSwap::from_pointee(ClientSettings::new(options)?)),
+            renewal: None,
+        })
     }
 
     /// Returns at once; the handshake runs when the stream is polled. `host` is the name or the address that the stream
@@ -178,7 +241,8 @@ impl ClientTls {
         host: &str,
         stream: Box<dyn ByteStream>,
     ) -> Result<Box<dyn ByteStream>, TlsError> {
-        let connection = ClientConnection::new(self.0.load_full(), server_name(host)?)?;
+        let config = Arc::clone(&self.used.load().config);
+        let connection = ClientConnection::new(config, server_name(host)?)?;
         Ok(Box::new(TlsStream::new(stream, connection.into())))
     }
 
@@ -187,8 +251,36 @@ impl ClientTls {
     /// # Errors
     /// As for [`Self::new`].
     pub fn reload(&self, options: &TlsOptions) -> Result<(), TlsError> {
-        self.0.store(client_config(options)?);
+        self.reload_within(options, NameChanges::ANY)
+    }
+
+    pub(crate) fn reload_within(
+        &self,
+        options: &TlsOptions,
+        allowed: NameChanges,
+    ) -> Result<(), TlsError> {
+        let newer = ClientSettings::new(options)?;
+        if let (Some(keys), Some(newer_keys)) = (&self.used.load().keys, &newer.keys) {
+            keys.permit(newer_keys, allowed)?;
+        }
+
+        self.used.store(Arc::new(newer));
         Ok(())
+    }
+
+    /// Takes changed stores at once, if it is [renewing](Self::renewing). Logs those that cannot be used. Blocks.
+    pub fn renew(&self) {
+        self.renewal.iter().for_each(|renewal| renewal.renew());
+    }
+
+    /// The stores in use, if it is [renewing](Self::renewing). Blocks while they are read.
+    #[must_use]
+    pub fn version(&self) -> Option<StoreVersion> {
+        self.renewal.as_ref().map(|renewal| renewal.in_use())
+    }
+
+    pub(crate) fn validities(&self) -> Vec<StoreValidity> {
+        self.used.load().validities.clone()
     }
 }
 
@@ -198,10 +290,11 @@ impl ClientTls {
 /// # Errors
 /// If a store cannot be read, or [`TlsError::Handshake`].
 pub fn try_handshake(client: &TlsOptions, server: &TlsOptions) -> Result<(), TlsError> {
-    let client = client_config(&TlsOptions {
+    let client = ClientSettings::new(&TlsOptions {
         checks_host_name: false,
         ..client.clone()
-    })?;
+    })?
+    .config;
     let mut sender = Connection::from(ClientConnection::new(client, Ipv4Addr::LOCALHOST.into())?);
 
     let mut receiver =
@@ -312,17 +405,36 @@ fn servers(options: &TlsOptions, provider: &CryptoProvider) -> Result<ServerVeri
     })
 }
 
-fn client_config(options: &TlsOptions) -> Result<Arc<ClientConfig>, TlsError> {
-    let provider: Arc<CryptoProvider> = Arc::new(cipher_suites::provider(&options.cipher_suites)?);
-    let versions = cipher_suites::versions(&options.protocols)?;
-    let servers = servers(options, &provider)?;
-    let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
-        .with_protocol_versions(&versions)?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(servers));
-    let config = match CertifiedKeys::load(options, &provider)? {
-        Some(keys) => builder.with_client_cert_resolver(Arc::new(keys)),
-        None => builder.with_no_client_auth(),
-    };
-    Ok(Arc::new(config))
+impl ClientSettings {
+    fn new(options: &TlsOptions) -> Result<Self, TlsError> {
+        let provider = Arc::new(cipher_suites::provider(&options.cipher_suites)?);
+        let versions = cipher_suites::versions(&options.protocols)?;
+        let servers = Arc::new(servers(options, &provider)?);
+        let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
+            .with_protocol_versions(&versions)?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::clone(&servers) as _);
+        let keys = CertifiedKeys::load(options, &provider)?.map(Arc::new);
+
+        let chains = keys
+            .as_deref()
+            .map(CertifiedKeys::chains)
+            .unwrap_or_default();
+        // The system looks after its own roots.
+        let trusted = options.trust.iter().flat_map(|_| servers.trust.contents());
+        let validities = validity::of_stores(options, &chains, &Vec::from_iter(trusted));
+
+        let config = match keys.clone() {
+            Some(keys) => builder.with_client_cert_resolver(keys),
+            None => builder.with_no_client_auth(),
+        };
+
+        drop(chains);
+
+        Ok(Self {
+            config: Arc::new(config),
+            keys,
+            validities,
+        })
+    }
 }

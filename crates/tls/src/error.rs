@@ -26,6 +26,9 @@ pub enum TlsError {
         /// The problem.
         reason: StoreError,
     },
+    /// The settings that name the stores cannot be read.
+    #[error(transparent)]
+    Settings(Box<dyn std::error::Error + Send + Sync>),
     /// A server has no private key.
     #[error("a TLS listener needs a key store")]
     NoKeys,

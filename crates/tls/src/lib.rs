@@ -4,6 +4,9 @@
 //! are made from [`TlsOptions`], and read keys and certificates from the formats that Java's tools write. This crate
 //! opens no connections, and knows nothing of the requests in them.
 //!
+//! Whatever runs for long is made with `renewing`. It then follows its files (`renewal.rs`), and [`stores_in_use`] says
+//! when its certificates end.
+//!
 //! # The way of a connection
 //! A [`TlsAcceptor`] wraps each stream that its listener accepts. The handshake runs in the connection's task, when
 //! the stream is first polled (`stream.rs`). rustls speaks the protocol, and asks `trust.rs` about the peer's
@@ -36,6 +39,7 @@ mod path;
 mod pem;
 mod pkcs12;
 mod principal_rules;
+mod renewal;
 mod signatures;
 mod signing_key;
 mod store_error;
@@ -44,6 +48,7 @@ mod stream;
 #[cfg(test)]
 mod tests;
 mod trust;
+mod validity;
 mod verifiers;
 
 pub use acceptor::TlsAcceptor;
@@ -54,5 +59,7 @@ pub use endpoint::{
 pub use error::{NameChangeError, TlsError};
 pub use options::{ClientAuth, NameChanges, Store, TlsOptions};
 pub use principal_rules::{MappingRuleError, PrincipalRules};
+pub use renewal::{StoreVersion, TlsSettings, stores_in_use};
 pub use signing_key::{SigningError, SigningKey};
 pub use store_error::{JksError, PemError, Pkcs12Error, StoreError};
+pub use validity::StoreValidity;

@@ -66,6 +66,14 @@ pub struct NameChanges {
     pub alternative: bool,
 }
 
+impl NameChanges {
+    /// All names may change.
+    pub const ANY: Self = Self {
+        distinguished: true,
+        alternative: true,
+    };
+}
+
 /// The settings of one listener, or of the connections to other nodes.
 #[derive(Clone, PartialEq, Eq)]
 pub struct TlsOptions {

@@ -50,7 +50,7 @@ impl Format {
     clippy::disallowed_methods,
     reason = "stores belong to the machine, not to the data of a node, and simulated nodes have none"
 )]
-fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
+pub(crate) fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     /// The maximum size of a store. A dynamic setting can name any file, also one without an end. A system's
     /// certificates take 200 KB.
     const BYTES_MAX: u64 = 16 << 20;

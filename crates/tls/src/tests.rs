@@ -8,6 +8,7 @@ mod names;
 mod paths;
 mod peers;
 mod pkcs12_stores;
+mod renewal;
 mod servers;
 mod tools;
 mod transfers;

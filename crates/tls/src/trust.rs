@@ -68,6 +68,12 @@ impl TrustStore {
         }
     }
 
+    /// The trusted certificates.
+    pub(crate) fn contents(&self) -> impl Iterator<Item = X509Certificate<'_>> {
+        let certificates = self.certificates.iter();
+        certificates.filter_map(|certificate| parse(certificate).ok())
+    }
+
     /// Decides about the certificate of a peer. `host` is the name with which the caller goes on to compare it, if any.
     pub(crate) fn check(
         &self,

@@ -4,6 +4,7 @@ use std::fs;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use dohle_integration_tests::broker::binary;
@@ -39,8 +40,12 @@ pub(crate) fn trials() -> Vec<Trial> {
             command_config_lends_its_account_or_asks_for_one,
         ),
         trial(
-            "node_starts_without_a_port_but_not_unprotected",
-            node_starts_without_a_port_but_not_unprotected,
+            "node_runs_without_a_console_that_is_busy_or_unprotected",
+            node_runs_without_a_console_that_is_busy_or_unprotected,
+        ),
+        trial(
+            "session_of_a_deleted_user_ends",
+            session_of_a_deleted_user_ends,
         ),
         trial(
             "page_does_not_wait_for_a_hung_cluster",
@@ -354,26 +359,65 @@ fn page_does_not_wait_for_a_hung_cluster() -> Result<()> {
     await_page(200, "Topics").map(drop)
 }
 
-fn node_starts_without_a_port_but_not_unprotected() -> Result<()> {
+fn node_runs_without_a_console_that_is_busy_or_unprotected() -> Result<()> {
     let occupant = TcpListener::bind("127.0.0.1:0")?;
-    let nodes = single()?
-        .settings(&format!("console.listener={}", occupant.local_addr()?))
-        .start()?;
-    nodes[1].wait_for_log(&["WARN", "the console cannot listen"])?;
-    nodes[1].wait_for_log(&["ready"])?;
-
-    let unprotected = single()?.settings("console.listener=0.0.0.0:0").build();
-    let node = Running::start("a node", unprotected.command(1)?)?;
-    for refused in [
-        node,
-        dohle(&["console", "-b", &nodes.bootstrap(), "--listen", "0.0.0.0:0"])?,
+    for (listener, reason) in [
+        (
+            occupant.local_addr()?.to_string(),
+            "the console cannot listen",
+        ),
+        ("0.0.0.0:0".to_owned(), "without TLS"),
     ] {
-        let said = refused.finish(PATIENCE)?;
+        let nodes = single()?
+            .settings(&format!("console.listener={listener}"))
+            .start()?;
+        nodes[1].wait_for_log(&["ERROR", "there is no console", reason])?;
+        nodes[1].wait_for_log(&["ready"])?;
+
+        let status = dohle(&["status", "-b", &nodes.bootstrap()])?.finish(PATIENCE)?;
+        ensure!(status.text().contains("[port-closed]"), "{status:?}");
+
+        let alone = dohle(&["console", "-b", &nodes.bootstrap(), "--listen", &listener])?;
+        let said = alone.finish(PATIENCE)?;
         ensure!(
-            said.status.code() == Some(1) && said.text().contains("without TLS"),
+            said.status.code() == Some(1) && said.text().contains(reason),
             "{said:?}"
         );
     }
+
+    Ok(())
+}
+
+/// The viewer's connections stay open, and the brokers would go on serving them.
+fn session_of_a_deleted_user_ends() -> Result<()> {
+    let (nodes, _) = secured_node()?;
+    let line = nodes[1].wait_for_log(&["the console is at"])?;
+    let [mut admin, mut bob] = [(); 2].map(|()| Visitor::of(&line).expect("an address"));
+    ensure!(admin.log_in("PLAIN", "admin", "admin-secret")? == 303);
+    ensure!(bob.log_in("SCRAM-SHA-512", "bob", ODD_PASSWORD)? == 303 && !bob.sees_the_topic()?);
+
+    let deletion = [
+        "--alter",
+        "--user",
+        "bob",
+        "--delete-config",
+        "SCRAM-SHA-512",
+    ];
+    let address = nodes.bootstrap();
+    dohle(
+        &[
+            &["kafka-configs", "--bootstrap-server", &address],
+            &deletion[..],
+        ]
+        .concat(),
+    )?
+    .succeed(PATIENCE)?;
+
+    let words = ["no longer accept a viewer", "bob"];
+    nodes[1]
+        .process()?
+        .wait_for_error(&words, Duration::from_secs(60) + PATIENCE)?;
+    ensure!(bob.send("GET /topics", &[])?.0 == 303 && admin.sees_the_topic()?);
 
     Ok(())
 }

@@ -10,6 +10,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use dohle_integration_tests::broker::binary;
 use dohle_integration_tests::cache::made_once;
+use dohle_integration_tests::certificates::Certificates;
 use dohle_integration_tests::checkout::package_folder;
 use dohle_integration_tests::nodes::sample_cluster;
 use dohle_integration_tests::observer::Observer;
@@ -289,8 +290,18 @@ fn every_panel_and_alert_finds_data(program: &Path) -> Result<()> {
         });
     }
 
-    // Only a node with a limit has budgets.
+    // Only a node with a key store has certificates, and only one with a limit has budgets.
+    let certificates = Certificates::make(folder.path(), &[], "unused")?;
+    let stores = certificates.node_settings()?;
+    let key_store = stores.lines().filter(|line| {
+        line.starts_with("ssl.keystore.location") || line.starts_with("ssl.keystore.password")
+    });
+    let key_store = Vec::from_iter(key_store.map(|line| format!("console.{line}"))).join("\n");
     let mut nodes = builder
+        .node(2, |node| {
+            node.set("console.listener=127.0.0.1:0");
+            node.set(&key_store);
+        })
         .node(1, |node| node.set("memory.limit.bytes=1073741824"))
         .start()?;
     let observer = Observer::new(&nodes.bootstrap())?;

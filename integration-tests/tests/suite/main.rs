@@ -64,6 +64,7 @@ mod quotas;
 mod raw_connection;
 mod released_data;
 mod restart;
+mod safe_defaults;
 mod safe_stop;
 mod scale;
 mod scenario;
@@ -142,6 +143,7 @@ fn main() -> anyhow::Result<ExitCode> {
     trials.extend(topic_rules::trials());
     trials.extend(own_tools::trials());
     trials.extend(security::trials());
+    trials.extend(safe_defaults::trials());
     trials.extend(oauth::trials());
     trials.extend(joining_mistakes::trials());
     trials.extend(joining_brokers::trials(&suite));

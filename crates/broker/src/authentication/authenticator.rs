@@ -19,6 +19,7 @@ use super::ScramUsers;
 use super::frames::{self, ResponseForm};
 use super::login::{Action, Login, Reply};
 use super::mechanisms::{Exchange, Mechanism};
+use super::reserved_users::ReservedUsers;
 use crate::settings::sasl::SaslConfigError;
 
 /// The SASL settings of one listener, and the credentials of its clients.
@@ -29,6 +30,7 @@ struct Authenticator {
     /// The mechanisms in the order of `enabled`, each with its `connections.max.reauth.ms`.
     mechanisms: Vec<(Mechanism, Option<Duration>)>,
     users: ScramUsers,
+    reserved: ReservedUsers,
     randomness: Arc<dyn Randomness>,
     /// `connection.failed.authentication.delay.ms`
     failure_delay: Duration,
@@ -177,6 +179,7 @@ impl Authenticator {
             enabled,
             mechanisms,
             users,
+            reserved: ReservedUsers::new(config),
             randomness: Arc::clone(&oauth.environment.randomness),
             failure_delay: milliseconds(
                 config.text_of_listener(listener, "connection.failed.authentication.delay.ms"),
@@ -201,11 +204,12 @@ impl Authenticator {
             .enabled
             .iter()
             .position(|enabled| *enabled == mechanism);
-        let (mechanism, session_max) =
+        let (checker, session_max) =
             &self.mechanisms[index.expect("a login accepts only enabled mechanisms")];
-        let evaluation = mechanism
+        let evaluation = checker
             .evaluate(exchange, token, &self.users, &*self.randomness)
             .await;
+        let evaluation = self.reserved.apply(mechanism, evaluation);
 
         login
             .lock()

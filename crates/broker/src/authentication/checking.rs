@@ -1,4 +1,4 @@
-//! Reads the SASL settings of a node as a start would, for `dohle check-join`.
+//! Reads the SASL settings of a node as a start would: for `dohle check-join`, and before a start changes a disk.
 
 use std::sync::Arc;
 
@@ -53,6 +53,25 @@ pub fn check_logins(
     errors.extend(own);
 
     errors
+}
+
+/// Refuses a listener that would accept the OAuth tokens of strangers. It reads no file, and sends nothing.
+///
+/// # Errors
+/// The reason for which the node would not start.
+pub fn check_token_rules(config: &ServerConfig) -> Result<(), SaslConfigError> {
+    let listeners = config.listeners.iter().chain(&config.controller_listeners);
+    for listener in listeners.filter(|listener| listener.protocol.has_sasl()) {
+        let mechanisms = config.list_of_listener(&listener.name, "sasl.enabled.mechanisms");
+        let is_oauth =
+            |name: &String| SaslMechanism::from_name(name) == Some(SaslMechanism::OAuthBearer);
+
+        if mechanisms.iter().any(is_oauth) {
+            with_oauth_settings(config, &listener.name, Validator::check_rules)?;
+        }
+    }
+
+    Ok(())
 }
 
 fn check_mechanism(

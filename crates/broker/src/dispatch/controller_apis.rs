@@ -15,13 +15,13 @@ use dohle_protocol::messages::{
     BrokerRegistrationRequest, ConsensusRequest, ControllerRegistrationRequest, CreateAclsRequest,
     CreateDelegationTokenRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteAclsRequest,
     DeleteTopicsRequest, DescribeAclsRequest, DescribeClusterRequest, DescribeConfigsRequest,
-    DescribeDelegationTokenRequest, DescribeQuorumOutageRequest, DescribeQuorumRequest,
-    ElectLeadersRequest, ExpireDelegationTokenRequest, FollowMetadataRequest,
-    IncrementalAlterConfigsRequest, ListPartitionReassignmentsRequest, RemoveRaftVoterRequest,
-    RenewBucketTokenRequest, RenewDelegationTokenRequest, ReportLoadRequest, ReportLogsRequest,
-    RestoreTopicRequest, SaslAuthenticateRequest, SaslHandshakeRequest, UnregisterBrokerRequest,
-    UnregisterControllerRequest, UpdateFeaturesRequest, UpdateMirrorRequest,
-    UpdateRaftVoterRequest,
+    DescribeDelegationTokenRequest, DescribeNodeSecurityRequest, DescribeQuorumOutageRequest,
+    DescribeQuorumRequest, ElectLeadersRequest, ExpireDelegationTokenRequest,
+    FollowMetadataRequest, IncrementalAlterConfigsRequest, ListPartitionReassignmentsRequest,
+    RemoveRaftVoterRequest, RenewBucketTokenRequest, RenewDelegationTokenRequest,
+    ReportLoadRequest, ReportLogsRequest, RestoreTopicRequest, SaslAuthenticateRequest,
+    SaslHandshakeRequest, UnregisterBrokerRequest, UnregisterControllerRequest,
+    UpdateFeaturesRequest, UpdateMirrorRequest, UpdateRaftVoterRequest,
 };
 use dohle_protocol::{ApiKey, DecodeError, ErrorCode, Message, Reader, Request as _, VersionRange};
 use dohle_security::{InvalidIdentity, Operation};
@@ -32,7 +32,8 @@ use crate::authorization::api::Api;
 use crate::dispatch::dispatcher::{Apis, Request};
 use crate::handlers::controller::{brokers, decide, describing, kafka_voters, quorum};
 use crate::handlers::{
-    api_versions, delegation_tokens, describe_delegation_token, describe_quorum_outage,
+    api_versions, delegation_tokens, describe_delegation_token, describe_node_security,
+    describe_quorum_outage,
 };
 use crate::request::context::client_identity;
 use crate::request::controller_context::ControllerContext;
@@ -110,6 +111,7 @@ served! {
         DescribeClusterRequest => describing::cluster,
         DescribeQuorumRequest => describing::quorum,
         DescribeQuorumOutageRequest => describe_quorum_outage::at_controller,
+        DescribeNodeSecurityRequest => describe_node_security::at_controller,
         DescribeConfigsRequest => describing::configs,
         ListPartitionReassignmentsRequest => describing::reassignments,
     }

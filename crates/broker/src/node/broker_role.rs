@@ -517,6 +517,7 @@ fn broker_state(
     let mirrors = start_mirrors(context, &effective, &replicas, destination);
     BrokerState {
         node_id: config.node_id,
+        security: context.security.clone(),
         outages: OutageWatch::new(&context.dialer, environment, config, controller.clone()),
         cluster_id: context.cluster_id.clone(),
         static_config: StaticConfig::new(Arc::clone(config)),

@@ -11,6 +11,7 @@ use crate::accounting::errors::RequestErrors;
 use crate::accounting::metering::ClientQuotaManager;
 use crate::authorization::access::AuditedAuthorizer;
 use crate::outbound::dialer::Dialer;
+use crate::outbound::node_security::SecurityReporter;
 use crate::process::listen::Listen;
 use crate::process::loggers::Loggers;
 
@@ -23,6 +24,7 @@ pub(crate) struct NodeContext {
     pub(crate) bucket: Option<Arc<dyn Bucket>>,
     pub(crate) dialer: Dialer,
     pub(crate) loggers: Arc<dyn Loggers>,
+    pub(crate) security: SecurityReporter,
     pub(crate) limits: ConnectionLimits,
     /// Receives the errors in responses.
     pub(crate) errors: Arc<RequestErrors>,

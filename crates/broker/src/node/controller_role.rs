@@ -318,6 +318,7 @@ fn serve(
         Authenticators::new(&config.controller_listeners, config, &users, dialer.oauth())?;
 
     let state = ControllerState {
+        security: context.security.clone(),
         outages: OutageWatch::new(dialer, environment, config, controller.clone()),
         authorizer: authorizer.clone(),
         cluster_id: cluster_id.clone(),

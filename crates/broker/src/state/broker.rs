@@ -33,6 +33,7 @@ use crate::metadata::controller_change::Forwarder;
 use crate::metadata::outage::OutageWatch;
 use crate::metadata::published::PublishedMetadata;
 use crate::metadata::topic_creation::TopicCreation;
+use crate::outbound::node_security::SecurityReporter;
 use crate::outbound::peers::BrokerConnections;
 use crate::outbound::suspected_brokers::SuspectedBrokers;
 use crate::process::listen::Listen;
@@ -94,6 +95,7 @@ pub(crate) struct BrokerState {
     pub(crate) published: PublishedMetadata,
     /// Explains why no controller is active.
     pub(crate) outages: OutageWatch,
+    pub(crate) security: SecurityReporter,
 }
 
 /// How far a broker is with its backups, and with removing deleted topics from the bucket.

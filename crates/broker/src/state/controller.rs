@@ -17,6 +17,7 @@ use crate::metadata::newest::NewestMetadata;
 use crate::metadata::outage::OutageWatch;
 use crate::metadata::snapshot_budget::SnapshotBudget;
 use crate::outbound::lost_brokers::LostBrokers;
+use crate::outbound::node_security::SecurityReporter;
 use crate::process::loggers::Loggers;
 
 /// The parts of a controller that its requests use.
@@ -42,6 +43,7 @@ pub(crate) struct ControllerState {
     pub(crate) endpoints: Vec<broker_registration_request::Listener>,
     /// Explains why no controller is active.
     pub(crate) outages: OutageWatch,
+    pub(crate) security: SecurityReporter,
 }
 
 impl ControllerState {

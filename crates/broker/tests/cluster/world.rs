@@ -18,6 +18,7 @@ use dohle_log::{LogDirectory, MetaProperties};
 use dohle_model::{DirectoryId, Uuid};
 use dohle_network::simulated::SimulatedNetwork;
 use dohle_network::{Acceptor, ByteStream, Connect};
+use dohle_protocol::messages::describe_node_security_response::NodeSecurity;
 use dohle_quorum::{Endpoints, FileStore, MetadataLogStore, NewCluster, ReplicaKey};
 use dohle_seams::simulated::{SeededRandomness, SimulatedDisk, world_at};
 use dohle_seams::{RandomnessExt, WallClock};
@@ -740,6 +741,7 @@ impl Cluster {
                 Ok(Arc::new(store) as Arc<dyn MetadataLogStore>)
             };
             let start = Node::start(NodeOptions {
+                inspection: Arc::new(NodeSecurity::default()),
                 bucket,
                 environment,
                 config,

@@ -25,6 +25,7 @@ use dohle_log::{LogDirectory, MetaProperties};
 use dohle_model::DirectoryId;
 use dohle_network::simulated::SimulatedNetwork;
 use dohle_network::{Acceptor, ByteStream, Connect};
+use dohle_protocol::messages::describe_node_security_response::NodeSecurity;
 use dohle_quorum::{FileStore, MetadataLogStore};
 use dohle_seams::simulated::{SeededRandomness, SimulatedDisk, world};
 use dohle_seams::{Disk, Environment, RandomnessExt};
@@ -190,6 +191,7 @@ impl World {
         };
 
         let options = NodeOptions {
+            inspection: Arc::new(NodeSecurity::default()),
             bucket: self
                 .config
                 .remote_log()

@@ -81,9 +81,12 @@ pub(crate) fn client_of_listener(config: &ServerConfig, listener: &Listener) -> 
 pub(crate) fn bootstrap_server(
     listener: &Listener,
     bound: &[(String, SocketAddr)],
-) -> Option<String> {
-    let (_, bound) = bound.iter().find(|(name, _)| *name == listener.name)?;
-    Some(match &listener.advertised {
+) -> anyhow::Result<String> {
+    let bound = bound.iter().find(|(name, _)| *name == listener.name);
+    let (_, bound) =
+        bound.with_context(|| format!("the listener {} is not open", listener.name))?;
+
+    Ok(match &listener.advertised {
         AdvertisedAddress::Address { host, port } => {
             let port = if *port == 0 { bound.port() } else { *port };
             AdvertisedAddress::Address {

@@ -2,6 +2,7 @@
 //! credentials.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::bail;
@@ -9,15 +10,19 @@ use dohle_client::Properties;
 use dohle_config::{Listener, SecurityProtocol, ServerConfig};
 use dohle_console::{ClusterAccess, Console, Identity, Settings};
 use dohle_schema_registry::Registry;
-use dohle_seams::Environment;
+use dohle_seams::live::LiveDisk;
+use dohle_seams::{Disk as _, Environment};
 use dohle_security::SaslMechanism;
 
 use crate::client_service::{CONSOLE, bootstrap_server, client_of_listener, requires_certificate};
+use crate::private_files::write_private;
 use crate::tcp_network::TcpConnector;
 
 const LISTENER: &str = "console.listener";
 /// The property that names the listener to connect to.
 const BROKER_LISTENER: &str = "console.broker.listener.name";
+/// The file in the metadata log directory with the address that contains the token. Many more people read a log.
+const URL_FILE: &str = "console.url";
 /// Stands for a viewer's own file in the commands on the pages.
 pub(super) const CLIENT_FILE: &str = "client.properties";
 
@@ -27,6 +32,7 @@ pub(crate) struct PendingConsole {
     listener: Listener,
     properties: Properties,
     identity: Identity,
+    url_file: PathBuf,
 }
 
 impl PendingConsole {
@@ -59,7 +65,7 @@ impl PendingConsole {
                 tracing::info!("there is no console: {error}");
                 return Ok(None);
             }
-            Err(error) => return Err(error.context("cannot serve the console")),
+            Err(error) => return Err(error),
         };
 
         let settings = Settings::read(
@@ -74,21 +80,25 @@ impl PendingConsole {
             listener: listener.clone(),
             properties,
             identity,
+            url_file: config.metadata_log_dir.join(URL_FILE),
         }))
     }
 
-    /// Starts the console, and logs its address. `bound` has the addresses of the node's listeners by their names. A
-    /// node also works without a console, so an error such as a busy port is only logged.
+    /// Starts the console, and logs its address. `bound` has the addresses of the node's listeners by their names.
+    ///
+    /// # Errors
+    /// If its port is busy, for example.
     pub(crate) fn start(
         self,
         bound: &[(String, SocketAddr)],
         registry: Option<&Registry>,
-    ) -> Option<Console> {
+    ) -> anyhow::Result<Console> {
         let Self {
             settings,
             listener,
             mut properties,
             identity,
+            url_file,
         } = self;
 
         let settings = super::with_registry(settings, registry);
@@ -96,10 +106,21 @@ impl PendingConsole {
 
         let file =
             (listener.protocol != SecurityProtocol::Plaintext).then(|| CLIENT_FILE.to_owned());
-        Console::start(settings, ClusterAccess::new(properties, identity, file))
-            .inspect(|console| tracing::info!("the console is at {}", console.url()))
-            .inspect_err(|error| tracing::warn!("there is no console: {error}"))
-            .ok()
+        let console = Console::start(settings, ClusterAccess::new(properties, identity, file))?;
+
+        let url = console.public_url();
+        if console.has_token() {
+            // A former file may have been opened to others since, as by the `fsGroup` of Kubernetes.
+            let _ = LiveDisk.remove_file(&url_file);
+            write_private(&url_file, format!("{}\n", console.url()).as_bytes())?;
+
+            let file = url_file.display();
+            tracing::info!("the console is at {url} and needs the token in {file}");
+        } else {
+            tracing::info!("the console is at {url}");
+        }
+
+        Ok(console)
     }
 }
 

@@ -7,9 +7,9 @@ use dohle_certificates::escaped_property;
 use serde_json::json;
 
 use super::cluster::DevCluster;
-use super::folder::write_private;
 use super::options::CONTROL_VARIABLE;
 use super::security::ClientSettings;
+use crate::private_files::write_private;
 
 pub(super) struct Addresses<'a> {
     pub(super) cluster: &'a DevCluster<'a>,

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::io::{self, PipeWriter, Read, Write};
 use std::os::unix::ffi::OsStringExt;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ExitCode, Stdio};
 
@@ -128,21 +128,6 @@ impl Folder {
             let _ = process.wait();
         }
     }
-}
-
-/// Writes a file that only its owner can read. It is written again at each start, which is quicker without a sync.
-pub(super) fn write_private(path: &Path, contents: &[u8]) -> anyhow::Result<()> {
-    let mut options = std::fs::OpenOptions::new();
-    options.write(true).create(true).truncate(true).mode(0o600);
-
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "this is never part of a simulation"
-    )]
-    let written = options
-        .open(path)
-        .and_then(|mut file| file.write_all(contents));
-    written.with_context(|| format!("cannot write {}", path.display()))
 }
 
 fn node_folder(parent: &Path, id: u8) -> PathBuf {

@@ -11,9 +11,9 @@ use dohle_seams::live::{LiveClock, LiveDisk};
 use dohle_seams::{Disk, WallClock};
 use dohle_tls::{ServerTls, Store, TlsOptions};
 
-use super::folder::write_private;
 use super::listeners::{CLIENT_LISTENER, NodeListeners};
 use super::options::DevOptions;
+use crate::private_files::write_private;
 
 const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
@@ -157,7 +157,7 @@ impl Security {
             ..TlsOptions::default()
         };
 
-        Ok(Some(ServerTls::new(&options)?))
+        Ok(Some(ServerTls::renewing(options)?))
     }
 
     /// The settings of a Java client, which logs in as the first user.

@@ -28,7 +28,7 @@ impl PendingRegistry {
     /// Checks the settings. `None` if the node has no registry. Blocks.
     ///
     /// # Errors
-    /// If the operator has asked for a registry that cannot work.
+    /// If the operator has asked for a registry that is unsafe or cannot work.
     pub(crate) fn new(config: &ServerConfig) -> anyhow::Result<Option<Self>> {
         let values = config.static_values();
         let text = |name: &str| {
@@ -54,9 +54,7 @@ impl PendingRegistry {
             return Ok(None);
         }
 
-        let listener = REGISTRY
-            .broker_listener(config)
-            .context("cannot serve the schema registry")?;
+        let listener = REGISTRY.broker_listener(config)?;
         let mut client = client_of_listener(config, listener);
 
         match text(CLIENT_FILE) {
@@ -94,7 +92,7 @@ impl PendingRegistry {
         // The address is only known once the node listens.
         let mut tried = client.clone();
         tried.set_default("bootstrap.servers", "localhost:9092");
-        Registry::check(&settings, &tried).context("cannot serve the schema registry")?;
+        Registry::check(&settings, &tried)?;
         Ok(Some(Self {
             settings,
             listener: listener.clone(),
@@ -102,18 +100,19 @@ impl PendingRegistry {
         }))
     }
 
-    /// Starts the registry, and logs its address. `bound` has the addresses of the node's listeners by their names. The
-    /// broker's clients do not depend on it, so an error such as a busy port is only logged.
-    pub(crate) fn start(mut self, bound: &[(String, SocketAddr)]) -> Option<Registry> {
+    /// Starts the registry, and logs its address. `bound` has the addresses of the node's listeners by their names.
+    ///
+    /// # Errors
+    /// If its port is busy, for example.
+    pub(crate) fn start(mut self, bound: &[(String, SocketAddr)]) -> anyhow::Result<Registry> {
         self.properties.set_default(
             "bootstrap.servers",
             &bootstrap_server(&self.listener, bound)?,
         );
 
-        Registry::start(self.settings, self.properties)
-            .inspect(|registry| tracing::info!("the schema registry is at {}", registry.url()))
-            .inspect_err(|error| tracing::error!("there is no schema registry: {error}"))
-            .ok()
+        let registry = Registry::start(self.settings, self.properties)?;
+        tracing::info!("the schema registry is at {}", registry.url());
+        Ok(registry)
     }
 }
 

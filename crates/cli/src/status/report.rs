@@ -479,6 +479,7 @@ pub(super) mod tests {
             partitions: vec![partition(0, Some(1), &[1, 2, 3])],
             syncs_each_record: BTreeMap::new(),
             topic_rules: Vec::new(),
+            security: Vec::new(),
             share_groups: BTreeMap::new(),
             silent_on_share_groups: Vec::new(),
             waiting_streams_groups: BTreeMap::new(),

@@ -15,8 +15,8 @@ pub use self::codes::{FindingCode, Severity};
 use super::damage::some_of;
 use super::{
     ApplicationFinding, BlockingCause, BrokerRequirement, DamagedRecords, LagFinding,
-    MirrorFinding, NotReadyCause, OpenTransaction, PartitionTransaction, TieringFinding, counted,
-    named, rounded_time,
+    MirrorFinding, NotReadyCause, OpenTransaction, PartitionTransaction, SecurityFinding,
+    TieringFinding, counted, named, rounded_time,
 };
 use crate::fetcher::PartitionName;
 
@@ -187,6 +187,13 @@ pub enum Finding {
     },
     /// An application is in trouble.
     Application(ApplicationFinding),
+    /// Something about the security of a node.
+    Security {
+        /// The id of the broker or controller.
+        node: i32,
+        /// What is wrong there.
+        finding: SecurityFinding,
+    },
     /// Something is wrong with tiered storage.
     Tiering(TieringFinding),
     /// Something is wrong with a mirror.
@@ -291,6 +298,7 @@ impl Finding {
             Self::BrokersCordoned { .. } => FindingCode::BrokersCordoned,
             Self::Lag { finding, .. } => finding.code(),
             Self::Application(finding) => finding.code(),
+            Self::Security { finding, .. } => finding.code(),
             Self::Tiering(finding) => finding.code(),
             Self::Mirror(finding) => finding.code(),
         }
@@ -313,6 +321,7 @@ impl Finding {
             | Self::TopicRuleInvalid(_)
             | Self::TopicRulesIgnored(_)
             | Self::TopicRulesDiffer(_)
+            | Self::Security { .. }
             | Self::TooFewBrokers { .. } => Subject::Cluster,
             Self::BrokerDown { broker, .. }
             | Self::ReportMissing { broker, .. }
@@ -461,6 +470,7 @@ impl Finding {
             Self::StreamsGroupNotReady { cause, .. } => cause.advice(),
             Self::Lag { finding, .. } => finding.remedy(),
             Self::Application(finding) => finding.remedy(),
+            Self::Security { finding, .. } => finding.remedy(),
             Self::Tiering(finding) => finding.remedy(),
             Self::Mirror(finding) => finding.remedy(),
             Self::TooFewBrokers { .. } => "Start more brokers, or lower the property.",
@@ -504,6 +514,7 @@ impl fmt::Display for Finding {
                     "broker {broker}: the disk of {path} is almost full; producers are refused"
                 )
             }
+            Self::Security { node, finding } => write!(f, "node {node}: {finding}"),
             Self::NoActiveController { error: None } => f.write_str("no active controller"),
             Self::NoActiveController { error: Some(error) } => {
                 write!(f, "no active controller: {error}")

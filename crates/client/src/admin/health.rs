@@ -95,6 +95,8 @@ pub struct ClusterHealth {
     pub requirements: BTreeSet<BrokerRequirement>,
     /// The topics that break a rule, and the nodes that would not enforce one.
     pub topic_rules: Vec<Finding>,
+    /// The certificates that end, the closed ports, and the metadata that others can read.
+    pub security: Vec<Finding>,
     /// The troubles of applications. Empty until [`Admin::examine_applications`] has added them.
     pub applications: Vec<Finding>,
     /// What the client may not see.
@@ -211,7 +213,7 @@ enum Detail {
 }
 
 impl Admin {
-    /// Asks each broker once, with nine requests, and one more for streams groups that are not ready. One broker is
+    /// Asks each broker once, with ten requests, and one more for streams groups that are not ready. One broker is
     /// asked about the rules for topics.
     /// Watches the transactions that are ending for up to five seconds.
     /// Reports the brokers that do not answer, and fails only if the first one does not.
@@ -346,11 +348,16 @@ impl Admin {
             damage,
             requirements,
             topic_rules: Vec::new(),
+            security: Vec::new(),
             applications: Vec::new(),
             hidden,
         };
 
-        health.topic_rules = admin.findings_of_topic_rules(&health).await;
+        (health.topic_rules, health.security) = join(
+            admin.findings_of_topic_rules(&health),
+            admin.findings_of_security(&health),
+        )
+        .await;
 
         admin
             .examine_share_groups(&mut health, has_share_groups, detail)

@@ -2,13 +2,11 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use dohle_http::server::ip_address;
 use hyper::header::{HOST, HeaderMap, HeaderName, HeaderValue, ORIGIN};
-use hyper::http::uri::Authority;
 use hyper::{Method, StatusCode};
 
 use super::response::PageError;
-use crate::settings::{Settings, is_loopback};
+use crate::settings::Settings;
 
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
     connect-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'";
@@ -70,22 +68,17 @@ pub(super) fn check(
     method: &Method,
     headers: &HeaderMap,
 ) -> Result<(), PageError> {
+    let port = &settings.port;
+    // A foreign name that resolves to this machine would make the console part of the foreign site.
+    port.check_host(local_address, headers)
+        .map_err(|error| PageError::new(StatusCode::MISDIRECTED_REQUEST, error.to_string()))?;
+
     let authority = header(headers, HOST.as_str())
         .unwrap_or_default()
         .to_ascii_lowercase();
-    if !is_known(settings, local_address, &authority) {
-        // A foreign name that resolves to this machine would make the console part of the foreign site.
-        let message =
-            "The console does not know this host name. Its operator can add it to console.hosts.";
-        return Err(PageError::new(StatusCode::MISDIRECTED_REQUEST, message));
-    }
-
     let is_own = |origin: &str| {
-        origin == format!("{}://{authority}", settings.scheme())
-            || settings
-                .proxy
-                .as_ref()
-                .is_some_and(|proxy| origin == proxy.origin)
+        origin == format!("{}://{authority}", port.scheme())
+            || port.proxy().is_some_and(|proxy| origin == proxy.origin)
     };
 
     let has_own_origin = header(headers, ORIGIN.as_str()).is_some_and(is_own);
@@ -139,24 +132,4 @@ pub(super) fn forwarded_for(headers: &HeaderMap) -> Option<IpAddr> {
     last.parse()
         .ok()
         .or_else(|| last.parse().ok().map(|address: SocketAddr| address.ip()))
-}
-
-/// Whether a host is one of the console's. The port does not matter: a tunnel changes it, and a name server cannot.
-fn is_known(settings: &Settings, local_address: IpAddr, authority: &str) -> bool {
-    if authority.contains('@') {
-        return false;
-    }
-
-    let Ok(authority) = authority.parse::<Authority>() else {
-        return false;
-    };
-
-    let host = authority.host();
-    is_loopback(host)
-        || ip_address(host) == Some(local_address)
-        || settings
-            .hosts
-            .iter()
-            .chain(settings.proxy.as_ref().map(|proxy| &proxy.host))
-            .any(|known| known == host)
 }

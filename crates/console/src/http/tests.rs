@@ -756,16 +756,18 @@ async fn browser_keeps_an_asset_until_it_changes() {
 }
 
 #[tokio::test]
-async fn only_a_busy_default_port_is_replaced() {
+async fn busy_port_that_the_operator_has_chosen_is_an_error() {
     let occupant = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let start = |is_default_address| {
-        let mut settings = read(&format!("listener={}", occupant.local_addr().unwrap())).unwrap();
-        settings.is_default_address = is_default_address;
+    let address = occupant.local_addr().unwrap();
+    let start = || {
+        let settings = read(&format!("listener={address}")).unwrap();
         Console::start_with(settings, cluster(Identity::Anonymous), routes)
     };
-    assert!(matches!(start(false), Err(StartError::Listen(..))));
+    assert!(matches!(start(), Err(StartError::Listen(..))));
 
-    let console = start(true).unwrap();
+    drop(occupant);
+
+    let console = start().unwrap();
     assert_eq!(console.url(), format!("http://{}/", console.address()));
     assert!(is_unchanged(&console).await);
 }

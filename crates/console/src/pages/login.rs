@@ -89,7 +89,7 @@ impl LoginPage<'_> {
 
     fn start_token_form(&self) -> Markup {
         let fields = html! {
-            p { "Open the address that the console printed when it started, or paste the token at its end." }
+            p { "Open the address that the console printed at its start, or paste the token at its end. A node writes that address to the file console.url, which its log names." }
             (Field::password(START_TOKEN, "Start token").required())
         };
 

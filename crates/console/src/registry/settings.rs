@@ -50,6 +50,12 @@ pub enum SettingsError {
     /// There are two kinds of credentials.
     #[error("set either {PREFIX}basic.auth.user.info or {PREFIX}bearer.auth.token, not both")]
     ConflictingCredentials,
+    /// The credentials would reach another machine without encryption.
+    #[error(
+        "its password or token would cross the network in the clear. Use https:// in console.{PREFIX}url, or accept the \
+         risk with console.allow.plaintext=true"
+    )]
+    Unprotected,
     /// The settings for TLS or for a proxy cannot be used.
     #[error("the schema registry cannot be used: {0}")]
     Connection(#[from] dohle_http::SettingsError),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use dohle_client::{Cluster, Properties, PropertyError, Route};
+use dohle_client::{Cluster, Properties, PropertyError};
 use dohle_security::SaslMechanism;
 use dohle_security::login::Account;
 
@@ -78,12 +78,7 @@ impl ClusterAccess {
     pub(crate) async fn log_in(&self, credentials: Credentials) -> Result<Viewer, PageError> {
         let authorization = credentials.authorization();
         let viewer = Viewer::new(Some(credentials.user()), self.properties_with(credentials)?)?;
-        viewer
-            .admin()
-            .cluster()
-            .operation("authenticate")
-            .open(Route::Any)
-            .await?;
+        viewer.log_in().await?;
 
         Ok(viewer.with_authorization(authorization))
     }

@@ -5,6 +5,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dohle_http::server::LOGIN_LIFETIME;
+use hyper::StatusCode;
 use tokio::time::sleep;
 
 use super::secret::Secret;
@@ -73,6 +75,9 @@ impl Sessions {
         tokio::select! {
             () = idle => {}
             () = sleep(SESSION_LIFETIME) => {}
+            () = revoked(&viewer), if viewer.authorization().is_some() => {
+                tracing::info!(user = viewer.user(), "the brokers no longer accept a viewer of the console");
+            }
         }
 
         self.end(&viewer);
@@ -106,6 +111,19 @@ impl Sessions {
             .iter()
             .map(|(_, viewer)| Arc::clone(viewer))
             .collect()
+    }
+}
+
+/// Completes once the brokers refuse a viewer's login. They would leave its open connections alone. While none
+/// answers, the session goes on, so that it can show the outage.
+async fn revoked(viewer: &Viewer) {
+    loop {
+        sleep(LOGIN_LIFETIME).await;
+
+        let login = viewer.log_in().await;
+        if login.is_err_and(|error| error.status == StatusCode::UNAUTHORIZED) {
+            return;
+        }
     }
 }
 

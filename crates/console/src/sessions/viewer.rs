@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::Secret;
 use super::liveness::LivenessCache;
-use crate::http::Notice;
+use crate::http::{Notice, PageError};
 
 /// The `client.id` of all connections, unless the operator's properties have one.
 pub(super) const CLIENT_ID: &str = "dohle-console";
@@ -74,6 +74,16 @@ impl Viewer {
     /// them.
     pub(crate) fn authorization(&self) -> Option<&str> {
         self.authorization.as_deref()
+    }
+
+    /// Logs in at any broker, on a new connection.
+    ///
+    /// # Errors
+    /// If it refuses the credentials, or none answers.
+    pub(super) async fn log_in(&self) -> Result<(), PageError> {
+        let cluster = self.admin.cluster().operation("authenticate");
+        cluster.open(Route::Any).await?;
+        Ok(())
     }
 
     /// The client for pages. Its calls give up after some seconds.

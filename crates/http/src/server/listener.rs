@@ -1,7 +1,6 @@
 //! The address and the key store of a server, as properties give them.
 
-use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 
 use dohle_tls::{ClientTls, ServerTls, Store, TlsOptions};
@@ -11,11 +10,11 @@ pub const KEY_STORE: &str = "ssl.keystore.location";
 
 /// Where a server listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ListenerAddress {
+pub(super) struct ListenerAddress {
     /// The host in lower case, if it was given as a name.
-    pub name: Option<String>,
+    pub(super) name: Option<String>,
     /// The address that the host and the port stand for.
-    pub address: SocketAddr,
+    pub(super) address: SocketAddr,
 }
 
 impl ListenerAddress {
@@ -23,7 +22,7 @@ impl ListenerAddress {
     ///
     /// # Errors
     /// A message for the operator, which may show `example`.
-    pub fn parse(value: &str, example: SocketAddr) -> Result<Self, String> {
+    pub(super) fn parse(value: &str, example: SocketAddr) -> Result<Self, String> {
         let parts = value.rsplit_once(':');
         let parts =
             parts.and_then(|(host, port)| Some((host.to_ascii_lowercase(), port.parse().ok()?)));
@@ -59,29 +58,14 @@ impl ListenerAddress {
 }
 
 /// The IP address that the host of a URL consists of. One of IPv6 is in brackets.
-#[must_use]
-pub fn ip_address(host: &str) -> Option<IpAddr> {
+pub(super) fn ip_address(host: &str) -> Option<IpAddr> {
     host.trim_start_matches('[')
         .trim_end_matches(']')
         .parse()
         .ok()
 }
 
-/// Listens on `address`. With `is_default`, its port was not asked for, so a free one replaces it if it is busy.
-///
-/// # Errors
-/// If the address is busy, or not one of this machine.
-pub fn bind(server: &str, address: SocketAddr, is_default: bool) -> io::Result<TcpListener> {
-    match TcpListener::bind(address) {
-        Err(error) if error.kind() == io::ErrorKind::AddrInUse && is_default => {
-            tracing::info!(%address, "the {server}'s default port is busy, so it takes a free one");
-            TcpListener::bind((address.ip(), 0))
-        }
-        bound => bound,
-    }
-}
-
-/// Reads the key store. `text` looks up [`KEY_STORE`] and its passwords. `None` if there is none. Blocks.
+/// Reads the key store, and again when it is renewed. `text` looks up [`KEY_STORE`] and its passwords. `None` if there is none. Blocks.
 ///
 /// # Errors
 /// What is wrong with [`KEY_STORE`], as a message for the operator.
@@ -101,7 +85,7 @@ pub fn server_tls(text: &dyn Fn(&str) -> Option<String>) -> Result<Option<Server
                 ..TlsOptions::default()
             };
 
-            ServerTls::new(&options)
+            ServerTls::renewing(options)
                 .map(Some)
                 .map_err(|error| error.to_string())
         }
@@ -113,7 +97,7 @@ pub fn server_tls(text: &dyn Fn(&str) -> Option<String>) -> Result<Option<Server
 }
 
 /// TLS for a client in the same process as the server with these properties. It trusts the certificates that the key
-/// store has now, and ignores their host names, which rarely include a local address. `None` without a store. Blocks.
+/// store has, and ignores their host names, which rarely include a local address. `None` without a store. Blocks.
 ///
 /// # Errors
 /// As for [`server_tls`].
@@ -137,7 +121,7 @@ pub fn own_client_tls(text: &dyn Fn(&str) -> Option<String>) -> Result<Option<Cl
         ..TlsOptions::default()
     };
 
-    ClientTls::new(&options)
+    ClientTls::renewing(options)
         .map(Some)
         .map_err(|error| error.to_string())
 }

@@ -188,6 +188,10 @@ true
 {{- $properties := dict -}}
 {{- if and .Values.registry.enabled $isAdmitted (not (hasKey $config "console.schema.registry.url")) -}}
   {{- $_ := set $properties "console.schema.registry.url" (include "dohle.registryUrl" .) -}}
+  {{- /* The operator has accepted that the passwords of the registry's callers are not encrypted. */ -}}
+  {{- if and $hasLogin (include "dohle.passwordMechanism" .) (hasPrefix "http:" (include "dohle.registryUrl" .)) -}}
+    {{- $_ := set $properties "console.allow.plaintext" true -}}
+  {{- end -}}
   {{- if and .Values.registry.tlsSecret (not (hasKey $config "console.schema.registry.ssl.truststore.location")) -}}
     {{- $_ := set $properties "console.schema.registry.ssl.truststore.location" "/etc/dohle/tls/ca.crt" -}}
   {{- end -}}

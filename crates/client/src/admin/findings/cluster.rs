@@ -140,6 +140,7 @@ impl ClusterHealth {
                 .map(Finding::ControllerSilent),
         );
         findings.extend(self.controllers_without_vote());
+        findings.extend(self.security.iter().cloned());
         findings.extend(self.topic_rules.iter().cloned());
 
         let is_down = |id: &i32| liveness.condition(*id) == BrokerCondition::Down;

@@ -91,6 +91,9 @@ finding_codes! {
     ReplicaOffline = "replica-offline", Warning, Fails;
     ClockAhead = "clock-ahead", Warning, Fails;
     ClockBehind = "clock-behind", Warning, Fails;
+    CertificateExpiring = "certificate-expiring", Warning, Fails;
+    CertificateExpired = "certificate-expired", Critical, Fails;
+    PortClosed = "port-closed", Warning, Fails;
     TopicRuleInvalid = "topic-rule-invalid", Warning, Fails;
     TopicRulesIgnored = "topic-rules-ignored", Warning, Fails;
     TopicRulesDiffer = "topic-rules-differ", Warning, Fails;
@@ -125,6 +128,7 @@ finding_codes! {
     MirrorLeaderSilent = "mirror-leader-silent", Note, None;
     // Scripts wait for a healthy cluster before they add the voters.
     ControllersWithoutVote = "controllers-without-vote", Note, None;
+    MetadataReadable = "metadata-readable", Note, None;
     RacksBadlyUsed = "racks-badly-used", Note, None;
     RacksTooFew = "racks-too-few", Note, None;
     InternalTopicUnreplicated = "internal-topic-unreplicated", Note, None;
