@@ -40,6 +40,10 @@ fn restore_node(options: &RestoreOptions, config: &ServerConfig) -> anyhow::Resu
 
 pub(crate) fn rebuild_manifest(options: &ManifestOptions) -> anyhow::Result<ExitCode> {
     let config = &configuration::load_for_storage(&LiveDisk, &options.config)?;
+    keep_owners(config, || rebuild(options, config))
+}
+
+fn rebuild(options: &ManifestOptions, config: &ServerConfig) -> anyhow::Result<ExitCode> {
     with_terminal(async |environment, terminal| {
         restore::rebuild_manifest(
             options,

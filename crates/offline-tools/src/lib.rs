@@ -104,7 +104,9 @@ pub fn run(
         }
         StorageCommand::Verify(options) => verify::run(&live_disk(), options, out),
         StorageCommand::Split(options) => {
-            split::split(&LIVE_FILES, &load(&options.config)?, options, out)?;
+            let config = load(&options.config)?;
+            let split = || split::split(&LIVE_FILES, &config, options, out);
+            ownership::keep_in(options.metadata_dir.as_deref().into_iter(), split)?;
             Ok(ExitCode::SUCCESS)
         }
         StorageCommand::Merge(options) => {
