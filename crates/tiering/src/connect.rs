@@ -27,6 +27,14 @@ impl Secret {
         }
     }
 
+    /// The name of a field that each such value has, in its quotes.
+    fn field(self) -> &'static str {
+        match self {
+            Self::Settings => r#""properties""#,
+            Self::SessionKey => r#""algorithm""#,
+        }
+    }
+
     fn has_shape(self, fields: &Map<String, Value>) -> bool {
         match self {
             Self::Settings => {
@@ -52,6 +60,12 @@ fn is_secret(key: &[u8], value: &[u8]) -> bool {
     let Some(secret) = Secret::of_key(key) else {
         return false;
     };
+
+    // Parsing every value of a topic whose keys look like Connect's would cost ten times the backup.
+    if !str::from_utf8(value).is_ok_and(|text| text.contains(secret.field())) {
+        return false;
+    }
+
     let Ok(value) = serde_json::from_slice::<Value>(value) else {
         return false;
     };

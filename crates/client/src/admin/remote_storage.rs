@@ -492,9 +492,10 @@ impl TieringFinding {
                  `dohle kafka-features upgrade --feature dohle.version=3`."
             }
             Self::SecretsInBucket(_) => {
-                "Change the passwords of the connectors, and remove the backup with `dohle kafka-configs --alter \
-                 --topic TOPIC --add-config remote.log.delete.on.disable=true`. To keep it up to date instead, add the \
-                 topic's exact name to remote.log.backup.topics."
+                "Change the passwords of the connectors, and remove the backup with `dohle kafka-configs \
+                 --bootstrap-server HOST:PORT --alter --topic TOPIC --add-config remote.log.delete.on.disable=true`. \
+                 Its last records may stay for 27 hours. To keep it up to date instead, add the topic's exact name to \
+                 remote.log.backup.topics."
             }
         }
     }
