@@ -78,11 +78,12 @@ impl MonitoringPort {
 
     /// The reason why a request gets no metrics. `local` is the address that its caller has connected to.
     fn refusal<B>(&self, local: IpAddr, request: &Request<B>) -> Option<String> {
-        if self.has_local_metrics && !local.to_canonical().is_loopback() {
-            return Some(LOCAL_ONLY.to_owned());
-        }
+        let checked = match (self.has_local_metrics, local.to_canonical().is_loopback()) {
+            (true, false) => return Some(LOCAL_ONLY.to_owned()),
+            (true, true) => self.port.require_own_host(local, request.headers()),
+            (false, _) => self.port.check_host(local, request.headers()),
+        };
 
-        let checked = self.port.check_host(local, request.headers());
         checked.err().map(|error| format!("{error}\n"))
     }
 }
@@ -444,12 +445,13 @@ mod tests {
 
     #[test]
     fn local_metrics_are_refused_to_other_machines() {
-        let request = Request::new(());
-        for (setting, local, is_served) in [
-            ("false", [192, 0, 2, 1], true),
-            ("true", [192, 0, 2, 1], false),
-            ("true", [127, 0, 0, 1], true),
+        for (setting, local, host, is_served) in [
+            ("false", [192, 0, 2, 1], "kafka", true),
+            ("true", [192, 0, 2, 1], "localhost", false),
+            ("true", [127, 0, 0, 1], "localhost", true),
+            ("true", [127, 0, 0, 1], "rebound.example", false),
         ] {
+            let request = Request::builder().header("host", host).body(()).unwrap();
             let mut settings = dohle_config::Settings::built_in();
             settings.set_override("monitoring.listener=:9404").unwrap();
             settings

@@ -206,12 +206,19 @@ impl Login {
             found => found?.unwrap_or_else(empty),
         };
 
-        let source = TokenSource::new(&Settings {
+        let settings = Settings {
             property: &|name| properties.get(name).map(str::to_owned),
             module: &module,
-        });
+        };
+        let (has_tls, _) = crate::security::protocol(properties)?;
+        let checked = if has_tls {
+            dohle_oauth::check_urls(&settings)
+        } else {
+            Ok(())
+        };
 
-        source
+        checked
+            .and_then(|()| TokenSource::new(&settings))
             .map(|source| Self::Token(Arc::new(source)))
             .map_err(|reason| {
                 PropertyError::value(MECHANISM, dohle_oauth::MECHANISM, &reason.to_string())

@@ -51,6 +51,7 @@ impl Console {
         cluster: ClusterAccess,
         routes: fn() -> Vec<Route>,
     ) -> Result<Self, StartError> {
+        let idle_client = cluster.check().map_err(StartError::Client)?;
         let admission =
             Admission::new(&cluster, settings.port.is_exposed()).map_err(StartError::Client)?;
         let listener = settings.port.bind()?;
@@ -78,6 +79,8 @@ impl Console {
         let context = Arc::new(Context::new(settings, cluster));
         let thread =
             ServerThread::start("dohle-console", listener, async move |listener, stop| {
+                // The end of its certificate is announced also while nobody is logged in.
+                let _idle_client = idle_client;
                 let service =
                     Service::new(Arc::clone(&context), admission, address.port(), routes());
                 let stop = async {

@@ -9,6 +9,7 @@ use dohle_tls::SigningError;
 use hyper::StatusCode;
 
 use crate::endpoint::REDIRECTIONS_MAX;
+use crate::plain_urls::ALLOWED_URLS;
 use crate::settings::PACKAGE;
 use crate::{assertion, token_source, validator};
 
@@ -60,6 +61,12 @@ pub enum SettingsError {
         for_each_claim(.0, "allow.unverified.", "=true")
     )]
     UnverifiedClaims(Vec<&'static str>),
+    /// The URL in this property leads to another machine without TLS, although Kafka's connections have it.
+    #[error(
+        "{0} leads to another machine without TLS, so others could read secrets or replace keys. Use https://, or \
+         accept the risk with -D{ALLOWED_URLS}=URL in KAFKA_OPTS"
+    )]
+    PlainUrl(String),
     /// A client has neither a service for tokens nor the claims of an unsigned one.
     #[error(
         "there is no token to log in with: set {} to {PACKAGE}{}, and {}",

@@ -22,6 +22,7 @@ mod error;
 mod grant;
 mod jwt;
 mod keys;
+mod plain_urls;
 #[cfg(test)]
 mod provider_tests;
 mod refreshed;
@@ -37,6 +38,7 @@ pub use claims::{TokenError, ValidatedToken, ValidationError};
 pub use endpoint::OAuthContext;
 pub use error::{AssertionError, FetchError, RedirectionError, RefreshError, SettingsError};
 pub use keys::KeyError;
+pub use plain_urls::check_urls;
 pub use sasl::encode as encode_token;
 pub use settings::Settings;
 pub use token_source::TokenSource;

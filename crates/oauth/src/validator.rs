@@ -81,11 +81,12 @@ impl Validator {
     /// Refuses rules for signed tokens that would let strangers in, as [`Self::start`] does, but fetches nothing.
     ///
     /// # Errors
-    /// If the issuer or the audience is neither expected nor waived, or a setting of the rules is invalid.
+    /// If the issuer or the audience is neither expected nor waived, or the handler or a rule is invalid.
     pub fn check_rules(settings: &Settings<'_>) -> Result<(), SettingsError> {
         match settings.class(HANDLER, &[SIGNED, UNSIGNED])? {
             Some(SIGNED) => ClaimRules::for_signed(settings).map(drop),
-            _ => Ok(()),
+            Some(_) => Ok(()),
+            None => Err(SettingsError::NoValidator),
         }
     }
 

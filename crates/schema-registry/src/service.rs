@@ -115,9 +115,12 @@ impl Service {
         head: Parts,
         body: &mut Incoming,
     ) -> Result<Answer, ApiError> {
-        self.port
-            .check_host(local, &head.headers)
-            .map_err(|error| Code::Forbidden.because(error.to_string()))?;
+        // The root shows nothing, and health checks ask for it under any name.
+        if head.uri.path() != "/" {
+            self.port
+                .check_host(local, &head.headers)
+                .map_err(|error| Code::Forbidden.because(error.to_string()))?;
+        }
 
         // Otherwise any web page could change the registry of a developer who visits it.
         if head.headers.contains_key(ORIGIN) {

@@ -102,7 +102,12 @@ fn listener_for_any_issuer_is_refused_before_the_disk_changes() -> Result<()> {
     );
     ensure!(tree(&nodes[1].data()) == formatted);
 
-    nodes[1].set("sasl.oauthbearer.allow.unverified.issuer=true");
+    nodes[1].set("sasl.oauthbearer.allow.unverified.issuer=true\nreserved.users=User:a,User:b");
+    nodes.spawn(1)?;
+    let (_, log) = nodes[1].wait_for_exit()?;
+    ensure!(log.join("\n").contains("with semicolons"), "{log:?}");
+
+    nodes[1].set("reserved.users=User:a;User:b");
     nodes.start(1)
 }
 
@@ -204,6 +209,7 @@ fn ports_on_loopback_refuse_foreign_hosts() -> Result<()> {
     for (port, path, host, expected) in [
         (registry, "/subjects", "localhost", 200),
         (registry, "/subjects", "rebound.example", 403),
+        (registry, "/", "balancer.example", 200),
         (monitoring, "/metrics", "localhost", 200),
         (monitoring, "/metrics", "own.example", 200),
         (monitoring, "/metrics", "rebound.example", 403),
@@ -336,6 +342,8 @@ fn certificates_are_announced_until_they_are_renewed() -> Result<()> {
         of_registry.display()
     );
     let nodes = builder
+        .settings("offsets.topic.replication.factor=1\ndefault.replication.factor=1")
+        .settings("transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1")
         .node(1, |node| node.set(&controller))
         .node(2, |node| node.set(&broker))
         .start()?;

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use dohle_config::{Listener, ServerConfig};
 use dohle_network::{Connection, Outcome};
 use dohle_oauth::OAuthContext;
+use dohle_protocol::ApiKey;
 use dohle_seams::Randomness;
 use dohle_security::SaslMechanism;
 use futures_util::future::BoxFuture;
@@ -102,6 +103,10 @@ impl Authenticators {
         };
 
         match action {
+            Action::Serve if authenticator.is_token_for_deleted_user(login, frame) => {
+                let reply = Reply::Close("a deleted user asks for a delegation token");
+                Some(Box::pin(authenticator.apply(connection, reply, form)))
+            }
             Action::Serve => None,
             Action::Reply(reply) => Some(Box::pin(authenticator.apply(connection, reply, form))),
             Action::Evaluate {
@@ -190,6 +195,26 @@ impl Authenticator {
                 .and_then(|text| text.parse().ok())
                 .unwrap_or(0),
         })
+    }
+
+    /// Whether a request would give a new password to a user that was deleted after its login.
+    fn is_token_for_deleted_user(&self, login: &Mutex<Login>, frame: &[u8]) -> bool {
+        if !frame.starts_with(&ApiKey::CreateDelegationToken.code().to_be_bytes()) {
+            return false;
+        }
+
+        let login = login.lock();
+        let Some((used, session)) = login.authenticated() else {
+            return false;
+        };
+
+        let user = session.principal().name();
+        let mut mechanisms = self.enabled.iter().zip(&self.mechanisms);
+
+        // The handler refuses a client that has logged in with a token.
+        !session.is_token_authenticated()
+            && mechanisms
+                .any(|(name, (mechanism, _))| name == used && mechanism.has_lost(user, &self.users))
     }
 
     /// Lets a mechanism evaluate a token, and passes the result to the login.

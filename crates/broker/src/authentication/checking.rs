@@ -55,11 +55,22 @@ pub fn check_logins(
     errors
 }
 
-/// Refuses a listener that would accept the OAuth tokens of strangers. It reads no file, and sends nothing.
+/// Refuses settings with which the tokens of strangers would log in. It reads no file, and sends nothing.
 ///
 /// # Errors
 /// The reason for which the node would not start.
 pub fn check_token_rules(config: &ServerConfig) -> Result<(), SaslConfigError> {
+    // Names may contain commas, so a list with commas would be one name that nobody has.
+    let has_list = |name: &str| name.replace(' ', "").contains(",User:");
+    if config
+        .reserved_users()
+        .iter()
+        .any(|(_, name)| has_list(name))
+    {
+        let message = "reserved.users: separate the principals with semicolons instead of commas";
+        return Err(SaslConfigError(message.to_owned()));
+    }
+
     let listeners = config.listeners.iter().chain(&config.controller_listeners);
     for listener in listeners.filter(|listener| listener.protocol.has_sasl()) {
         let mechanisms = config.list_of_listener(&listener.name, "sasl.enabled.mechanisms");
@@ -68,6 +79,10 @@ pub fn check_token_rules(config: &ServerConfig) -> Result<(), SaslConfigError> {
 
         if mechanisms.iter().any(is_oauth) {
             with_oauth_settings(config, &listener.name, Validator::check_rules)?;
+
+            if listener.protocol.has_tls() {
+                with_oauth_settings(config, &listener.name, dohle_oauth::check_urls)?;
+            }
         }
     }
 

@@ -129,6 +129,11 @@ impl Login {
         self.authenticated.is_some()
     }
 
+    /// The mechanism and the session of the last complete login.
+    pub(super) fn authenticated(&self) -> Option<&(SaslMechanism, Session)> {
+        self.authenticated.as_ref()
+    }
+
     /// How the next frame must be decoded.
     pub(super) fn framing(&self) -> Framing {
         match self.state {

@@ -152,6 +152,14 @@ impl Mechanism {
         }
     }
 
+    /// Whether a user that has logged in with this mechanism has been deleted since.
+    pub(super) fn has_lost(&self, user: &str, users: &dyn ScramCredentials) -> bool {
+        match self {
+            Self::Scram(scram) => scram.keys(user, users).is_none(),
+            Self::Plain(_) | Self::OAuthBearer(_) | Self::Gssapi(_) => false,
+        }
+    }
+
     /// Checks the next token of a client. `exchange` is `None` for its first one. OAUTHBEARER may wait for the keys of
     /// an issuer, and GSSAPI for its keytab.
     pub(super) async fn evaluate(

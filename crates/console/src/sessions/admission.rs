@@ -108,8 +108,9 @@ impl ClusterAccess {
         Ok(properties)
     }
 
-    /// Finds the mistakes in the properties at the start, and logs the warnings about them.
-    fn check(&self) -> Result<(), PropertyError> {
+    /// Finds the mistakes in the properties at the start, and logs the warnings about them. Returns a client that has
+    /// not connected.
+    pub(crate) fn check(&self) -> Result<Cluster, PropertyError> {
         let mut properties = self.properties.clone();
 
         if matches!(self.identity, Identity::Viewer(_)) {
@@ -120,7 +121,7 @@ impl ClusterAccess {
             });
         }
 
-        Cluster::new(&properties, CLIENT_ID, |text| tracing::warn!("{text}")).map(drop)
+        Cluster::new(&properties, CLIENT_ID, |text| tracing::warn!("{text}"))
     }
 }
 
@@ -192,7 +193,6 @@ impl Admission {
     /// # Errors
     /// If the client's properties cannot be used.
     pub(crate) fn new(cluster: &ClusterAccess, is_exposed: bool) -> Result<Self, PropertyError> {
-        cluster.check()?;
         Ok(match &cluster.identity {
             Identity::Anonymous if !is_exposed => Self::Open(Arc::new(cluster.viewer()?)),
             Identity::Anonymous | Identity::Operator => Self::StartToken(Secret::random()),

@@ -223,9 +223,21 @@ impl Port {
             || self.proxy.is_some()
             || !self.hosts.is_empty();
 
+        if is_checked {
+            self.require_own_host(local, headers)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Like [`Self::check_host`], wherever the port listens. This is for what only the own machine gets.
+    ///
+    /// # Errors
+    /// If the request names a foreign host.
+    pub fn require_own_host(&self, local: IpAddr, headers: &HeaderMap) -> Result<(), UnknownHost> {
         // A browser always names a host, whereas the checks of load balancers often do not.
         let mut named = headers.get_all(HOST).iter();
-        if !is_checked || named.all(|value| self.knows(local, value.as_bytes())) {
+        if named.all(|value| self.knows(local, value.as_bytes())) {
             Ok(())
         } else {
             Err(UnknownHost(self.service))
