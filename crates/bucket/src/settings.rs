@@ -48,12 +48,6 @@ pub struct BucketSettings {
 }
 
 impl BucketSettings {
-    /// The directory with the objects, if the bucket is one.
-    #[must_use]
-    pub fn directory(&self) -> Option<&Path> {
-        (self.store == Store::Directory).then(|| Path::new(&self.name))
-    }
-
     /// Returns `None` unless `remote.log.storage.system.enable` is set. It reads no file, and needs no credentials.
     ///
     /// # Errors

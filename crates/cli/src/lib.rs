@@ -113,6 +113,7 @@ pub fn main(commit: &'static str) -> ExitCode {
         Command::Storage(_) | Command::Recover(_) | Command::Restore(_)
     ) {
         private_files::deny_others();
+        dohle_seams::live::inherit_owners();
     }
 
     let result = match &command_line.command {

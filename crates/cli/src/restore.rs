@@ -7,7 +7,7 @@ use anyhow::Context;
 use dohle_bucket::{Bucket, BucketSettings};
 use dohle_config::ServerConfig;
 use dohle_offline_tools::restore::{self, ManifestOptions, NewNode, RestoreOptions};
-use dohle_offline_tools::{Terminal, keep_owners};
+use dohle_offline_tools::{Terminal, keep_owner};
 use dohle_quorum_rocksdb::RocksDbStore;
 use dohle_seams::Environment;
 use dohle_seams::live::LiveDisk;
@@ -17,7 +17,7 @@ use crate::tcp_network::TcpNetwork;
 
 pub(crate) fn run(options: &RestoreOptions) -> anyhow::Result<ExitCode> {
     let config = &configuration::load_for_storage(&LiveDisk, &options.config)?;
-    keep_owners(config, || restore_node(options, config))
+    keep_owner(&config.metadata_log_dir, || restore_node(options, config))
 }
 
 fn restore_node(options: &RestoreOptions, config: &ServerConfig) -> anyhow::Result<ExitCode> {
@@ -40,10 +40,6 @@ fn restore_node(options: &RestoreOptions, config: &ServerConfig) -> anyhow::Resu
 
 pub(crate) fn rebuild_manifest(options: &ManifestOptions) -> anyhow::Result<ExitCode> {
     let config = &configuration::load_for_storage(&LiveDisk, &options.config)?;
-    keep_owners(config, || rebuild(options, config))
-}
-
-fn rebuild(options: &ManifestOptions, config: &ServerConfig) -> anyhow::Result<ExitCode> {
     with_terminal(async |environment, terminal| {
         restore::rebuild_manifest(
             options,

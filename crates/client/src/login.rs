@@ -23,7 +23,7 @@ use crate::{bearer, jaas_file};
 
 const MECHANISM: &str = "sasl.mechanism";
 const JAAS: &str = "sasl.jaas.config";
-const TOKEN_ENDPOINT: &str = "sasl.oauthbearer.token.endpoint.url";
+pub(crate) const TOKEN_ENDPOINT: &str = "sasl.oauthbearer.token.endpoint.url";
 const TOKEN_MODULE: &str = "OAuthBearerLoginModule";
 /// Java classes that replace how a client logs in.
 const CLASSES: [&str; 2] = ["sasl.client.callback.handler.class", "sasl.login.class"];
@@ -206,19 +206,12 @@ impl Login {
             found => found?.unwrap_or_else(empty),
         };
 
-        let settings = Settings {
+        let source = TokenSource::new(&Settings {
             property: &|name| properties.get(name).map(str::to_owned),
             module: &module,
-        };
-        let (has_tls, _) = crate::security::protocol(properties)?;
-        let checked = if has_tls {
-            dohle_oauth::check_urls(&settings)
-        } else {
-            Ok(())
-        };
+        });
 
-        checked
-            .and_then(|()| TokenSource::new(&settings))
+        source
             .map(|source| Self::Token(Arc::new(source)))
             .map_err(|reason| {
                 PropertyError::value(MECHANISM, dohle_oauth::MECHANISM, &reason.to_string())

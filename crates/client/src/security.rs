@@ -8,7 +8,7 @@ use dohle_network::ByteStream;
 use dohle_tls::ClientTls;
 
 use crate::errors::ClientError;
-use crate::login::Login;
+use crate::login::{Login, TOKEN_ENDPOINT};
 use crate::properties::{Machine, Properties, PropertyError};
 use crate::tls_properties;
 
@@ -47,7 +47,16 @@ impl Security {
     /// # Errors
     /// If a property or a store cannot be used, or needs something that this release does not support.
     pub(crate) fn new(properties: &Properties, report: fn(&str)) -> Result<Self, PropertyError> {
-        Self::on(&Machine, properties, report)
+        let security = Self::on(&Machine, properties, report)?;
+
+        // A mirror does not come here: the operator has listed its URL in `mirror.secrets.allowlist`.
+        if security.has_tls() && matches!(security.login, Some(Login::Token(_))) {
+            let url = properties.get(TOKEN_ENDPOINT).unwrap_or_default();
+            dohle_oauth::check_token_url(url)
+                .map_err(|error| PropertyError::Tls(error.to_string()))?;
+        }
+
+        Ok(security)
     }
 
     /// Like [`new`](Self::new), with the `KAFKA_OPTS` of this `machine`.

@@ -38,7 +38,7 @@ pub use claims::{TokenError, ValidatedToken, ValidationError};
 pub use endpoint::OAuthContext;
 pub use error::{AssertionError, FetchError, RedirectionError, RefreshError, SettingsError};
 pub use keys::KeyError;
-pub use plain_urls::check_urls;
+pub use plain_urls::{check_keys_url, check_token_url};
 pub use sasl::encode as encode_token;
 pub use settings::Settings;
 pub use token_source::TokenSource;

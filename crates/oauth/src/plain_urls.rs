@@ -12,19 +12,27 @@ use crate::{token_source, validator};
 /// The system property in which Kafka wants all URLs of providers. Here, only those without TLS need it.
 pub(crate) const ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";
 
-/// Checks the URLs of the keys and of the tokens. It sends nothing.
+/// Checks the URL from which a listener fetches the provider's keys. It sends nothing.
 ///
 /// # Errors
-/// If one leads to another machine over plain HTTP, and `KAFKA_OPTS` does not allow it.
-pub fn check_urls(settings: &Settings<'_>) -> Result<(), SettingsError> {
-    let options = std::env::var("KAFKA_OPTS").unwrap_or_default();
-    let keys = format!("{}.url", validator::KEYS);
+/// If it leads to another machine over plain HTTP, and `KAFKA_OPTS` does not allow it.
+pub fn check_keys_url(settings: &Settings<'_>) -> Result<(), SettingsError> {
+    let property = format!("{}.url", validator::KEYS);
+    check(&property, &settings.text(&property).unwrap_or_default())
+}
 
-    for property in [&keys, token_source::URL] {
-        let url = settings.text(property).unwrap_or_default();
-        if is_exposed(&url, JavaOptions(&options)) {
-            return Err(SettingsError::PlainUrl(property.to_owned()));
-        }
+/// Checks the value of `sasl.oauthbearer.token.endpoint.url`.
+///
+/// # Errors
+/// As for [`check_keys_url`].
+pub fn check_token_url(url: &str) -> Result<(), SettingsError> {
+    check(token_source::URL, url.trim())
+}
+
+fn check(property: &str, url: &str) -> Result<(), SettingsError> {
+    let options = std::env::var("KAFKA_OPTS").unwrap_or_default();
+    if is_exposed(url, JavaOptions(&options)) {
+        return Err(SettingsError::PlainUrl(property.to_owned()));
     }
 
     Ok(())

@@ -56,7 +56,7 @@ pub use crate::options::{
 };
 pub use crate::recover::{RecoverCommand, Terminal, recover};
 pub use crate::verify::VerifyOptions;
-pub use ownership::keep_owners;
+pub use ownership::keep as keep_owner;
 
 const LIVE_FILES: split::Files<'static> = split::Files {
     disk: &LiveDisk,
@@ -97,16 +97,12 @@ pub fn run(
         }
         StorageCommand::Format(options) => {
             let config = load(&options.config)?;
-            keep_owners(&config, || {
-                format::format(&LiveDisk, &LiveRandomness, &config, options, out)
-            })?;
+            format::format(&LiveDisk, &LiveRandomness, &config, options, out)?;
             Ok(ExitCode::SUCCESS)
         }
         StorageCommand::Verify(options) => verify::run(&live_disk(), options, out),
         StorageCommand::Split(options) => {
-            let config = load(&options.config)?;
-            let split = || split::split(&LIVE_FILES, &config, options, out);
-            ownership::keep_in(options.metadata_dir.as_deref().into_iter(), split)?;
+            split::split(&LIVE_FILES, &load(&options.config)?, options, out)?;
             Ok(ExitCode::SUCCESS)
         }
         StorageCommand::Merge(options) => {
@@ -139,7 +135,7 @@ pub fn run(
 
             let finalize =
                 || adopt::finalize(&live_disk(), &config, options.dry_run, open_store, out);
-            keep_owners(&config, finalize)?;
+            ownership::keep(&config.metadata_log_dir, finalize)?;
             Ok(ExitCode::SUCCESS)
         }
         StorageCommand::Adopt(AdoptOptions {
@@ -149,14 +145,14 @@ pub fn run(
             let config = load(&options.config)?;
             split::check_not_split(&LiveDisk, &config)?;
             let adopt = || adopt::adopt(&live_disk(), &config, options.dry_run, open_store, out);
-            keep_owners(&config, adopt)?;
+            ownership::keep(&config.metadata_log_dir, adopt)?;
             Ok(ExitCode::SUCCESS)
         }
         StorageCommand::Release(options) => {
             let config = load(&options.handover.config)?;
             split::check_not_split(&LiveDisk, &config)?;
             let release = || release::release(&live_disk(), &config, options, open_store, out);
-            keep_owners(&config, release)?;
+            ownership::keep(&config.metadata_log_dir, release)?;
             Ok(ExitCode::SUCCESS)
         }
     }

@@ -161,7 +161,7 @@ fn run(
         |options: &NodeOptions,
          work: &mut dyn FnMut(&ServerConfig, &LockedNode) -> anyhow::Result<()>| {
             let config = load(&options.config)?;
-            ownership::keep_owners(&config, || {
+            ownership::keep(&config.metadata_log_dir, || {
                 work(&config, &LockedNode::of(&machine.disk, &config)?)
             })
         };

@@ -4,6 +4,7 @@
     reason = "this module implements the abstractions of the operating system"
 )]
 
+mod owners;
 mod thread_pool;
 
 use std::collections::BTreeSet;
@@ -19,6 +20,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use rustix::buffer::spare_capacity;
 use rustix::fs::FlockOperation;
 
+pub use self::owners::inherit_owners;
 pub use self::thread_pool::ThreadPool;
 use crate::disk::{DirectoryEntry, Disk, DiskFile, DiskLock, DiskSpace, FileFacts, OpenMode};
 use crate::{Environment, NamingDisk, Randomness, WallClock, os};
@@ -296,11 +298,15 @@ impl Disk for LiveDisk {
             }
         }
 
-        Ok(Arc::new(LiveFile(options.open(path)?)))
+        let file = match mode {
+            OpenMode::Read | OpenMode::ReadWrite => options.open(path),
+            OpenMode::CreateOrOpen | OpenMode::CreateNew => owners::create_file(&options, path),
+        };
+        Ok(Arc::new(LiveFile(file?)))
     }
 
     fn create_directories(&self, path: &Path) -> io::Result<()> {
-        fs::create_dir_all(path)
+        owners::create_directories(path)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -373,12 +379,9 @@ impl Disk for LiveDisk {
             return Err(io::ErrorKind::WouldBlock.into());
         }
 
-        let file = fs::OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .open(path)?;
+        let mut options = fs::OpenOptions::new();
+        options.read(true).write(true).create(true).truncate(false);
+        let file = owners::create_file(&options, path)?;
 
         lock_file(&file)?;
         let id = id(file.metadata()?);

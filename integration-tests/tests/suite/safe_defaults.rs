@@ -38,7 +38,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         ports_on_loopback_refuse_foreign_hosts,
         token_of_the_console_is_in_a_private_file_and_not_in_the_log,
         new_files_are_private_and_old_ones_are_noted,
-        root_formats_for_the_owner_of_the_directory,
+        root_formats_for_the_owner_of_the_folder,
         certificates_are_announced_until_they_are_renewed,
     ]
 }
@@ -290,17 +290,21 @@ fn new_files_are_private_and_old_ones_are_noted() -> Result<()> {
 }
 
 /// A service could not read the files of root. Another user cannot give a directory away, and so keeps its files.
-fn root_formats_for_the_owner_of_the_directory() -> Result<()> {
+fn root_formats_for_the_owner_of_the_folder() -> Result<()> {
     let nodes = combined(1)?.quorum(Quorum::Standalone).build();
     let data = nodes[1].data();
-    fs::create_dir_all(&data)?;
+    let parent = data.parent().context("no parent")?;
+    fs::create_dir_all(parent)?;
     if rustix::process::geteuid().is_root() {
-        chown(&data, Some(4711), Some(4711))?;
+        chown(parent, Some(4711), Some(4711))?;
     }
 
+    let unrelated = parent.join("dump.sql");
+    fs::write(&unrelated, "")?;
     nodes.format(1)?;
+    ensure!(fs::metadata(&unrelated)?.uid() == rustix::process::geteuid().as_raw());
 
-    let owner = fs::metadata(&data)?.uid();
+    let owner = fs::metadata(parent)?.uid();
     ensure!(data.join("meta.properties").exists());
     for path in tree(&data) {
         ensure!(fs::metadata(&path)?.uid() == owner, "{}", path.display());

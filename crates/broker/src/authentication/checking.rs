@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dohle_config::ServerConfig;
+use dohle_config::{SecurityProtocol, ServerConfig};
 use dohle_kerberos::Acceptor;
 use dohle_network::Connect;
 use dohle_oauth::{OAuthContext, Validator};
@@ -81,8 +81,36 @@ pub fn check_token_rules(config: &ServerConfig) -> Result<(), SaslConfigError> {
             with_oauth_settings(config, &listener.name, Validator::check_rules)?;
 
             if listener.protocol.has_tls() {
-                with_oauth_settings(config, &listener.name, dohle_oauth::check_urls)?;
+                with_oauth_settings(config, &listener.name, dohle_oauth::check_keys_url)?;
             }
+        }
+    }
+
+    check_own_token_urls(config)
+}
+
+/// Checks the URLs from which this node fetches the tokens for its own connections with TLS.
+fn check_own_token_urls(config: &ServerConfig) -> Result<(), SaslConfigError> {
+    let to_brokers = config
+        .roles
+        .broker
+        .then_some(&config.inter_broker_listener_name);
+    let to_controllers = config.controller_listener_names.first();
+
+    for (listener, property) in [
+        (to_brokers, "sasl.mechanism.inter.broker.protocol"),
+        (to_controllers, "sasl.mechanism.controller.protocol"),
+    ] {
+        let mechanism = config.value(property).text().unwrap_or_default();
+        let is_secured = |name: &&String| config.protocol_of(name) == SecurityProtocol::SaslSsl;
+
+        if let Some(listener) = listener.filter(is_secured)
+            && mechanism == dohle_oauth::MECHANISM
+        {
+            with_oauth_settings(config, listener, |settings| {
+                let url = (settings.property)("sasl.oauthbearer.token.endpoint.url");
+                dohle_oauth::check_token_url(&url.unwrap_or_default())
+            })?;
         }
     }
 
