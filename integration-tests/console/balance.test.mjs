@@ -22,7 +22,7 @@ viewerTest('the plan names its bytes and its command, and the moves show their p
   await viewer.follow('Plan to drain 1')
   await viewer.sees('2 → 0', '3.6 MB', /dohle drain --bootstrap-server \S+ 1 --yes/)
 
-  const { child } = await cluster.start(/The plan changes/, 'rebalance', '--execute', '--throttle', '1KB')
+  const { child } = await cluster.start(/The plan changes/, 'rebalance', '--yes', '--throttle', '1KB')
   await viewer.finds('brokers?view=moves', 'dohle rebalance', 'of 1 move', '1.0 KB/s', 'orders', 'The command', '50')
   await viewer.audit()
   await viewer.finds('', 'Show their progress')

@@ -287,21 +287,6 @@ def check_hold() -> None:
     check("hold is set" in notes("--set=hold=true") and "hold is set" not in notes(), "the notes do not show a hold")
 
 
-def check_reused_values(folder: Path) -> None:
-    """`helm upgrade --reuse-values` renders the new templates with the defaults of the installed chart."""
-    for template in (CHART / "templates").glob("[!_]*"):
-        has_defaults = template.read_text().startswith('{{- include "dohle.addDefaults" . -}}')
-        check(has_defaults, f"{template.name} does not begin with dohle.addDefaults")
-    for defaults in (Path(__file__).parent / "released").iterdir():
-        copy = shutil.copytree(CHART, folder / defaults.stem)
-        shutil.copy(defaults, copy / "values.yaml")
-        for example in EXAMPLES:
-            reused = run("helm", "template", "dohle", copy, "--namespace=kafka", ID, "-f", example)
-            # The resources of the console and the registry are the only new defaults that matter and are not added.
-            expected = render(ID, "-f", example, "--set=console.resources=null,registry.resources=null")
-            check(reused == expected, f"{example.name} renders differently with the defaults of {defaults.stem}")
-
-
 def define_add_ons(api: ControlPlane) -> None:
     for group, kinds in ADD_ONS.items():
         for kind in kinds:
@@ -361,7 +346,6 @@ def main() -> None:
             check_renewals()
             check_metrics()
             check_hold()
-            check_reused_values(Path(folder))
             api = ControlPlane(Path(folder))
             check_installation(api)
             check_flux(api, Path(folder))

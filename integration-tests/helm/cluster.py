@@ -215,7 +215,7 @@ class Cluster:
             run(*UPGRADE, "--set=pools.combined.replicas=5")
             self.await_health(5)
             wait_for("five voters", lambda: len(self.voters()) == 5)
-            self.admin("rebalance", "--execute")
+            self.admin("rebalance", "--yes")
             check({3, 4} <= set().union(*self.replicas()), "a new broker has no replicas")
             if shrink is UPGRADE:
                 self.check_refusal("restart the others at once", "--set=nodes.podAnnotations.restart=now")

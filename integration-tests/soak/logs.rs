@@ -19,10 +19,6 @@ const EXPLAINED: [(Kind, &str); 7] = [
     (Kind::Damage, "cannot replicate a partition from its leader"),
 ];
 
-/// The errors that version 0.3.0 logs by mistake. A node that lags behind the metadata takes a renewed token for that
-/// of a copy of the cluster.
-const FALSE_ALARMS: [&str; 1] = ["so another cluster with the same past has written it"];
-
 /// Adds lines to the file `NAME.log` in `out`.
 pub(crate) fn append(out: &Path, name: &str, lines: &[String]) -> Result<()> {
     if lines.is_empty() {
@@ -47,11 +43,6 @@ pub(crate) fn is_unexplained(line: &str, fault: Option<Kind>) -> bool {
     let is_refusal =
         line.contains("not authenticated: ") && !line.contains("the session has ended");
     line.contains("panicked") || is_refusal || line.contains(" ERROR ") && !is_explained()
-}
-
-/// Whether a line is an error that an earlier build logs by mistake.
-pub(crate) fn is_false_alarm(line: &str) -> bool {
-    FALSE_ALARMS.iter().any(|words| line.contains(words))
 }
 
 #[cfg(test)]

@@ -357,7 +357,6 @@ impl Run {
     /// Fails if a node has logged an error or has exited, unless the fault explains that.
     fn read_logs(&mut self) -> Result<()> {
         let fault = self.fault.as_ref().map(|(kind, _)| *kind);
-        let this_build = self.cluster.nodes[ELDER].program.clone();
         let mut problems = Vec::new();
         let of_cluster = self
             .cluster
@@ -373,13 +372,8 @@ impl Run {
             let lines = node.take_log();
             logs::append(&self.out, &name, &lines)?;
 
-            let has_this_build = matches!(
-                (&node.program, &this_build),
-                (Program::Dohle(own), Program::Dohle(this)) if own == this
-            );
             let errors = lines
                 .iter()
-                .filter(|line| has_this_build || !logs::is_false_alarm(line))
                 .filter(|line| logs::is_unexplained(line, fault));
             problems.extend(
                 errors.map(|line| format!("{name} has logged an unexplained error: {line}")),

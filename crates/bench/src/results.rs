@@ -49,7 +49,6 @@ pub(crate) enum Build {
     #[default]
     Dist,
     /// By `make run`.
-    #[serde(alias = "release")]
     Quick,
     /// The path of the binary does not say.
     Unknown,

@@ -29,7 +29,6 @@ mod configuration;
 mod console;
 mod dev;
 mod empty_directories;
-mod former_loggers;
 mod inspection;
 mod jaas_file;
 mod log_levels;

@@ -7,8 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dohle_broker::{LogLevel, ROOT};
 
-use crate::former_loggers::current_names;
-
 /// The log levels of all loggers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LogLevels {
@@ -108,15 +106,12 @@ impl LogLevels {
     }
 
     fn set_own(&mut self, name: &str, level: LogLevel) {
-        self.own
-            .extend(current_names(name).into_iter().map(|name| (name, level)));
+        self.own.insert(name.to_owned(), level);
     }
 
     /// Removes the level of a logger. The root logger keeps its level.
     pub(crate) fn unset(&mut self, name: &str) {
-        for name in current_names(name) {
-            self.own.remove(&name);
-        }
+        self.own.remove(name);
     }
 }
 
@@ -198,10 +193,6 @@ mod tests {
             ("WARN, dohle_log=5", "warn,dohle_log=trace"),
             ("a[span{x=1}]=debug,info", "a[span{x=1}]=debug,info"),
             ("info,debug", "debug"),
-            (
-                "info,dohle_broker::service=trace",
-                "info,dohle_broker::dispatch::dispatcher=trace",
-            ),
         ] {
             assert_eq!(
                 LogLevels::of_directives(text).directives(),

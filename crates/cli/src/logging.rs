@@ -13,7 +13,6 @@ use tracing_subscriber::layer::{Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, reload};
 
-use crate::former_loggers::current_names;
 use crate::log_levels::LogLevels;
 use crate::log_queue;
 
@@ -170,10 +169,7 @@ impl Loggers for ReloadedLoggers {
     }
 
     fn exists(&self, logger: &str) -> bool {
-        let levels = self.levels();
-        current_names(logger)
-            .iter()
-            .any(|name| levels.contains_key(name))
+        self.levels().contains_key(logger)
     }
 
     fn set(&self, logger: &str, level: LogLevel) {

@@ -66,7 +66,7 @@ pub struct DeadLettersOptions {
     resend: bool,
 
     /// Do send them
-    #[arg(long, short, visible_alias = "execute", requires = "resend")]
+    #[arg(long, short, requires = "resend")]
     yes: bool,
 
     /// Only show what would be sent, as without --yes
@@ -94,7 +94,8 @@ pub fn dead_letters(options: &DeadLettersOptions) -> ExitCode {
     let ended = ended.map_err(|failure| match failure {
         Failure::Client(error) if error.is_authorization_failure() => Failure::text(format!(
             "{} Listing needs DescribeConfigs on the group, and Read on its topics, on the dead-letter topic and on that \
-             with the suffix .resent. Sending also needs Write on the group's topics, and Create and Write on the last one.",
+             with the suffix .resent. Sending also needs Write on the group's topics, Create and Write on the last one, \
+             and DescribeConfigs on the dead-letter topic.",
             error.message()
         )),
         Failure::Client(error) => Failure::text(error.message()),

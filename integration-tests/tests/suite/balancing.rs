@@ -19,7 +19,7 @@ use crate::tool_cluster::{Server, ToolCluster, call, start, until};
 
 const PARTITIONS: i32 = 6;
 /// Slow enough that no partition with records arrives while a test looks at it.
-const CRAWL: &str = "--execute --throttle 1KB --max-moves 2";
+const CRAWL: &str = "--yes --throttle 1KB --max-moves 2";
 /// A throttle lets the first fetch pass, so that must be a small part of a partition.
 const SETTINGS: [&str; 3] = [
     "secured",
@@ -245,11 +245,7 @@ fn fill_and_drain(server: Server<'_>) -> Result<()> {
         "--cluster --operation Alter --operation AlterConfigs",
         "may not describe, such as",
     )?;
-    scene.refuses(
-        "guest",
-        "drain 2 --execute",
-        "Allow it Describe on all topics",
-    )?;
+    scene.refuses("guest", "drain 2 --yes", "Allow it Describe on all topics")?;
 
     scene.has_voters(3)?;
     scene.refuses(
@@ -264,7 +260,7 @@ fn fill_and_drain(server: Server<'_>) -> Result<()> {
     )?;
     scene.refuses("secure", "drain 44 --yes", "No broker 44 is registered")?;
     scene.refuses("secure", "drain 2 3 --unregister", "no majority")?;
-    scene.refuses("secure", "drain 2 3 --execute", "Too few brokers remain")?;
+    scene.refuses("secure", "drain 2 3 --yes", "Too few brokers remain")?;
     scene.refuses("secure", "drain 2 --unregister", "still hold")?;
 
     ensure!(
@@ -333,7 +329,7 @@ fn fill_and_drain(server: Server<'_>) -> Result<()> {
 }
 
 fn move_there_and_back(scene: &Scene) -> Result<()> {
-    call(&scene.line_of("guest", "rebalance --execute"))?;
+    call(&scene.line_of("guest", "rebalance --yes"))?;
     scene.says("rebalance", "The cluster is balanced.")?;
 
     // One broker may also have the only replica of `__consumer_offsets`.
@@ -359,7 +355,7 @@ fn move_there_and_back(scene: &Scene) -> Result<()> {
     scene.has_settings(&[])?;
 
     for _ in 0..2 {
-        let drained = call(&scene.line_of("guest", "drain 3 --execute"))?.join("\n");
+        let drained = call(&scene.line_of("guest", "drain 3 --yes"))?.join("\n");
         ensure!(
             drained.ends_with("Broker 3 holds no replicas."),
             "{drained}"
@@ -390,7 +386,7 @@ fn cordoned_disk() -> Result<()> {
         disk.display()
     ))?;
     scene.says("kafka-configs --describe --broker 1", "cordoned.log.dirs")?;
-    scene.call("rebalance --execute")?;
+    scene.call("rebalance --yes")?;
 
     wait_for("an empty disk", PATIENCE, || {
         (held().ok()? == 0).then_some(())
@@ -471,7 +467,7 @@ fn interruptions(server: Server<'_>) -> Result<()> {
             .contains("follower.replication.throttled.rate=1000")
     );
 
-    let resumed = scene.call("rebalance --execute")?;
+    let resumed = scene.call("rebalance --yes")?;
     ensure!(resumed.contains("Resuming 2 moves"), "{resumed}");
 
     scene.says("rebalance", "The cluster is balanced.")?;
@@ -497,7 +493,7 @@ fn users_reassignment_is_left_alone(mut scene: Scene) -> Result<()> {
     ))?;
     scene.cluster.nodes[3].stop()?;
 
-    let balanced = scene.call("rebalance --execute")?;
+    let balanced = scene.call("rebalance --yes")?;
     ensure!(
         balanced.contains("(own-0), because a move is under way"),
         "{balanced}"
@@ -506,7 +502,7 @@ fn users_reassignment_is_left_alone(mut scene: Scene) -> Result<()> {
 
     scene.refuses(
         "secure",
-        "drain 3 --execute --timeout 1",
+        "drain 3 --yes --timeout 1",
         "not come closer to their end for 1 s: own-0.",
     )?;
     ensure!(scene.moving("own")? == 1);
@@ -562,7 +558,7 @@ fn automatic_plan() -> Result<()> {
         Server::Dohle,
         &[balancing, "auto.balance.throttle.bytes.per.second=100"],
     )?;
-    scene.call("drain 3 --execute")?;
+    scene.call("drain 3 --yes")?;
 
     let scene = scene.with_orders()?;
     let port = free_port();

@@ -130,10 +130,9 @@ fn levels_of_modules_are_set() -> Result<()> {
         )
     };
 
-    // The second name is a former one of the same module.
     for (name, level) in [
         ("dohle_broker::node::lifecycle", "DEBUG"),
-        ("dohle_broker::lifecycle", "WARN"),
+        ("dohle_broker::node::lifecycle", "WARN"),
     ] {
         let said = configs(&["--alter", "--add-config", &format!("{name}={level}")])?;
         ensure!(said.status.success(), "{said:?}");

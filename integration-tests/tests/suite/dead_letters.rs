@@ -23,7 +23,7 @@ transaction.state.log.replication.factor=1
 transaction.state.log.min.isr=1
 transaction.state.log.num.partitions=1
 auto.create.topics.enable=false";
-const RESEND: &str = "dead-letters --group workers --resend --execute";
+const RESEND: &str = "dead-letters --group workers --resend --yes";
 
 pub(crate) fn trials() -> Vec<Trial> {
     let trial = |name: &str, body: fn(&Queue) -> Result<()>| {

@@ -8,30 +8,6 @@ use libtest_mimic::{Arguments, Trial};
 /// The families of a run that asks for nothing else. Most other clients are built on these, or modelled on them.
 const DEFAULT_FAMILIES: &str = "librdkafka,java-4.4.0";
 const ALL: &str = "all";
-/// The earlier name of the newest Java client, and its name today. Scripts may still use the first.
-const RENAMED: (&str, &str) = ("java-4.3.1", "java-4.4.0");
-
-/// Lets the filters of a run select a family by its earlier name.
-pub(crate) fn rename_former(arguments: &mut Arguments) {
-    arguments
-        .filter
-        .iter_mut()
-        .chain(&mut arguments.skip)
-        .for_each(|filter| *filter = with_current_names(filter));
-}
-
-#[expect(
-    clippy::print_stderr,
-    reason = "a run must say that it tests another version"
-)]
-fn with_current_names(text: &str) -> String {
-    let (former, current) = RENAMED;
-    if text.contains(former) {
-        eprintln!("The family {former} is now {current}.");
-    }
-
-    text.replace(former, current)
-}
 
 /// Marks the tests of the families that `DOHLE_FAMILIES` does not name as ignored. Without that variable, all families
 /// play in CI and in a run that selects tests by name.
@@ -53,7 +29,6 @@ pub(crate) fn apply(
     let asked = std::env::var("DOHLE_FAMILIES")
         .ok()
         .filter(|names| !names.trim().is_empty());
-    let asked = asked.as_deref().map(with_current_names);
     let selected: Vec<&str> = asked
         .as_deref()
         .unwrap_or(default)

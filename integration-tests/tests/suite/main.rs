@@ -97,7 +97,6 @@ const TESTS_AT_ONCE: usize = 6;
 
 fn main() -> anyhow::Result<ExitCode> {
     let mut arguments = Arguments::from_args();
-    family_selection::rename_former(&mut arguments);
     arguments.test_threads.get_or_insert(TESTS_AT_ONCE);
 
     let suite = Arc::new(Suite::new(families(Path::new(env!(

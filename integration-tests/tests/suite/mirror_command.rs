@@ -408,7 +408,7 @@ fn giving_up(pair: &mut Pair) -> Result<()> {
 
     run(
         copy,
-        "mirror recover --mirror main --truncate",
+        "mirror recover --mirror main --yes",
         0,
         "Recovering: orders",
     )?;
@@ -595,7 +595,7 @@ fn revocations(pair: &Pair) -> Result<()> {
     ensure!(
         run(
             copy,
-            "mirror reverse --mirror main --truncate",
+            "mirror reverse --mirror main --yes",
             1,
             "--keep-grants"
         )?
@@ -604,7 +604,7 @@ fn revocations(pair: &Pair) -> Result<()> {
 
     run(
         copy,
-        "mirror reverse --mirror main --truncate --keep-grants",
+        "mirror reverse --mirror main --yes --keep-grants",
         0,
         "are read-only: orders",
     )

@@ -141,11 +141,7 @@ async fn prepare<C: Change>(request: Request) -> PageResult {
         html! { (ui::notice(Tone::Info, "This console is read-only", "It makes no changes.")) (command) }
     } else {
         // The values travel in the address, because a browser would rewrite the line breaks in a hidden field.
-        let action = request
-            .current_url()
-            .with(REVIEW, "")
-            .without(SUBJECT)
-            .to_string();
+        let action = request.current_url().with(REVIEW, "").to_string();
 
         // The subject has none, and may be too long for an address.
         let body = html! { (change.consequences()) @if let Some(it) = change.subject() { (ui::hidden(SUBJECT, it)) } };
@@ -212,12 +208,9 @@ async fn apply<C: Change>(request: Request) -> PageResult {
     ))
 }
 
-/// The [`Change::subject`] that the review has shown. The pages of earlier releases have it in the address.
+/// The [`Change::subject`] that the review has shown.
 pub(super) fn reviewed_subject(request: &Request) -> Option<&str> {
-    request
-        .form()
-        .get(SUBJECT)
-        .or_else(|| request.query().get(SUBJECT))
+    request.form().get(SUBJECT)
 }
 
 /// Refuses a change of something other than the review has shown.

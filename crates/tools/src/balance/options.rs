@@ -72,7 +72,7 @@ pub(super) struct Common {
     pub(super) cluster: ClusterOptions,
 
     /// Carry the plan out
-    #[arg(long, short, visible_alias = "execute", group = "waiting")]
+    #[arg(long, short, group = "waiting")]
     pub(super) yes: bool,
 
     /// Only show what would happen; a plan does that without --yes, too

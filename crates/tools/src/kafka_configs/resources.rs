@@ -56,8 +56,7 @@ pub(super) async fn alter(
             .map(|setting| setting.name)
             .collect();
 
-        // Dohle lists neither the former names of its modules nor those that have not logged yet, so it judges such
-        // names itself.
+        // Dohle does not list the modules that have not logged yet, so it judges such names itself.
         let is_module = |name: &str| name.contains("::") || name.starts_with("dohle_");
         let is_unknown = |name: &&String| !known.contains(*name) && !is_module(name);
         let unknown: Vec<_> = changes

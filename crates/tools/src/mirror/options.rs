@@ -205,7 +205,7 @@ pub(super) struct ReverseOptions {
     pub(super) definition: Definition,
 
     /// Give up what the plan names; without this, a plan with a loss changes nothing
-    #[arg(long, short, visible_alias = "truncate")]
+    #[arg(long, short)]
     pub(super) yes: bool,
     /// Only print the plan
     #[arg(long, conflicts_with = "yes")]
@@ -281,7 +281,7 @@ pub(super) struct RecoverOptions {
     pub(super) partition: Vec<i32>,
 
     /// Give up what the plan names; without this, nothing is changed
-    #[arg(long, short, visible_alias = "truncate")]
+    #[arg(long, short)]
     pub(super) yes: bool,
     /// Only print the plan
     #[arg(long, conflicts_with = "yes")]

@@ -316,7 +316,7 @@ impl Move<'_> {
             &[],
             &destination.observer.records(topic)?,
         )?;
-        destination.mirror(&format!("recover --topics {topic} --truncate"))?;
+        destination.mirror(&format!("recover --topics {topic} --yes"))?;
 
         // librdkafka may get nothing from such a topic of Kafka 2.8, so the verification compares the content.
         let expected = Vec::from_iter(start..source.observer.watermarks(topic, 0)?.1);

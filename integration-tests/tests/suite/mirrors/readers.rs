@@ -152,7 +152,7 @@ fn skip_offsets(source: &str, writer: &Observer, destination: &Destination) -> R
     ))?;
     destination.mirror("resume")?;
     eventually("the failure", "overtaken", || destination.failure(TOPIC))?;
-    destination.mirror("recover --truncate")?;
+    destination.mirror("recover --yes")?;
 
     eventually("the gap", (0, 25), || {
         destination.observer.watermarks(TOPIC, 0)

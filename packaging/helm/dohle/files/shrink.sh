@@ -81,7 +81,7 @@ drain() {
         return
     fi
     # The shell is the first process of the container, and would ignore SIGTERM.
-    exec dohle drain "${leaving[@]}" --execute "$@" --bootstrap-server "$SERVER" --command-config /tmp/client.properties
+    exec dohle drain "${leaving[@]}" --yes "$@" --bootstrap-server "$SERVER" --command-config /tmp/client.properties
 }
 
 # Prints the id and the host of each registered broker and each voter.

@@ -1,4 +1,3 @@
-{{- include "dohle.addDefaults" . -}}
 {{- if .Values.serviceAccount.create -}}
 apiVersion: v1
 kind: ServiceAccount

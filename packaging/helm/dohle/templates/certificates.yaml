@@ -1,4 +1,3 @@
-{{- include "dohle.addDefaults" . -}}
 {{- if .Values.tls.certManager.enabled -}}
 {{- $name := include "dohle.name" . -}}
 {{- $settings := .Values.tls.certManager -}}

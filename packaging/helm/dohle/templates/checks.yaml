@@ -1,4 +1,3 @@
-{{- include "dohle.addDefaults" . -}}
 {{- /* Refuses values that values.schema.json cannot judge, or not with a remedy. This file renders nothing. */ -}}
 {{- $name := include "dohle.name" . -}}
 {{- $brokers := include "dohle.brokers" . | fromJsonArray -}}

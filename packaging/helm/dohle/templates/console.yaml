@@ -1,4 +1,3 @@
-{{- include "dohle.addDefaults" . -}}
 {{- if .Values.console.enabled -}}
 {{- $console := .Values.console -}}
 {{- $service := dict "root" . "name" "console" "port" 9480 -}}

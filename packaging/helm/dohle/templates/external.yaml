@@ -1,4 +1,3 @@
-{{- include "dohle.addDefaults" . -}}
 {{- $external := .Values.external -}}
 {{- if $external.type -}}
 {{- $name := include "dohle.name" . -}}

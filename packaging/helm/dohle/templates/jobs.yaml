@@ -1,4 +1,3 @@
-{{- include "dohle.addDefaults" . -}}
 {{- /* These have no helm.sh/hook-output-log-policy, at which Flux's helm-controller crashes. */ -}}
 {{- /* No setting stands in the way of a rollback, so `check` does not run then. */ -}}
 {{- range $step, $hooks := dict "check" "pre-upgrade" "drain" "pre-upgrade,pre-rollback" "finish" "post-upgrade,post-rollback" }}

@@ -1,4 +1,3 @@
-{{- include "dohle.addDefaults" . -}}
 {{- $job := print .Release.Namespace "/" (include "dohle.name" .) -}}
 {{- with .Values.monitoring.podMonitor }}
 {{- if .enabled }}

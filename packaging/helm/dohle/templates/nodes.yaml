@@ -1,4 +1,3 @@
-{{- include "dohle.addDefaults" . -}}
 {{- $name := include "dohle.name" . -}}
 {{- range $pool := include "dohle.pools" . | fromJsonArray }}
 ---

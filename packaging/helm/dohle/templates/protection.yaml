@@ -1,4 +1,3 @@
-{{- include "dohle.addDefaults" . -}}
 # One budget for all pools, because a partition or the quorum may span them.
 apiVersion: policy/v1
 kind: PodDisruptionBudget

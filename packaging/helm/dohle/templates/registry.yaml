@@ -1,4 +1,3 @@
-{{- include "dohle.addDefaults" . -}}
 {{- if .Values.registry.enabled -}}
 {{- $registry := .Values.registry -}}
 {{- $clients := .Values.clients -}}

@@ -1,4 +1,3 @@
-{{- include "dohle.addDefaults" . -}}
 # For the first connection of a client. It leads to ready brokers only.
 apiVersion: v1
 kind: Service

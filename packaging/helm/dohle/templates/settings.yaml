@@ -1,4 +1,3 @@
-{{- include "dohle.addDefaults" . -}}
 # What changes with the number of nodes, and what the Jobs compare new values with. No pod restarts for it.
 apiVersion: v1
 kind: ConfigMap

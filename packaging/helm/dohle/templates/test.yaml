@@ -1,4 +1,3 @@
-{{- include "dohle.addDefaults" . -}}
 {{- $labels := merge (include "dohle.releaseLabels" . | fromYaml) (dict "app.kubernetes.io/component" "test") .Values.jobs.podLabels -}}
 apiVersion: v1
 kind: Pod

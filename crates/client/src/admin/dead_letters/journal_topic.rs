@@ -30,11 +30,7 @@ impl DeadLetters {
             .admin
             .describe_configs(&[ConfigResourceType::Topic.named(letters)], &options)
             .await;
-        let entries = match only(described) {
-            // Earlier releases did not need this permission.
-            Err(error) if error.is_authorization_failure() => Vec::new(),
-            entries => entries?,
-        };
+        let entries = only(described)?;
 
         let own = entries
             .into_iter()
