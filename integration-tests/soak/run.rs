@@ -11,7 +11,7 @@ use dohle_integration_tests::process::said;
 
 use crate::audit::{Audit, Behind, Marks};
 use crate::clients::{Clients, Programs};
-use crate::cluster::{Cluster, ELDER, Equipment, NODES};
+use crate::cluster::{Cluster, Equipment, NODES};
 use crate::dice::Dice;
 use crate::faults::Kind;
 use crate::gauges::Gauges;

@@ -110,7 +110,7 @@ const ALLOWED: [(&str, &[&str]); 47] = [
     ("oauth", &["http", "network", "seams", "security", "tls"]),
     ("kerberos", &["java-regex", "seams", "security"]),
     // Tries what it has written with the code of nodes and clients.
-    ("certificates", &["seams", "tls"]),
+    ("certificates", &["config", "seams", "tls"]),
     ("protobuf-wire", &[]),
     ("schemas", &["protobuf-wire"]),
     ("record-formats", &["protocol", "schemas"]),

@@ -34,7 +34,6 @@ use std::io::Write;
 
 pub use error::CertificatesError;
 pub use options::CertificatesOptions;
-pub use properties::escaped as escaped_property;
 
 use crate::authority::Authority;
 use crate::members::Member;

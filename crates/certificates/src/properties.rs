@@ -1,7 +1,8 @@
 //! The settings of nodes and clients.
 
-use std::fmt::Write;
 use std::path::Path;
+
+use dohle_config::properties_file;
 
 use crate::members::{Kind, Member};
 
@@ -64,35 +65,16 @@ pub(crate) fn of_librdkafka(stem: Option<&str>, folder: &Path) -> String {
 
 fn stores(stem: Option<&str>, folder: &Path, password: &str) -> String {
     let store = |kind: &str, name: &str| {
-        let location = escaped(&folder.join(name).display().to_string());
+        let location = properties_file::line(
+            &format!("ssl.{kind}.location"),
+            &folder.join(name).display().to_string(),
+        );
         // Old Javas expect their own format otherwise.
-        format!(
-            "ssl.{kind}.type=PKCS12\nssl.{kind}.location={location}\nssl.{kind}.password={password}\n"
-        )
+        format!("ssl.{kind}.type=PKCS12\n{location}ssl.{kind}.password={password}\n")
     };
 
     let keys = stem
         .map(|stem| store("keystore", &format!("{stem}.p12")))
         .unwrap_or_default();
     keys + &store("truststore", "ca.p12")
-}
-
-/// A value for a properties file. Java reads such files as Latin-1, and a backslash as the beginning of an escape.
-#[must_use]
-pub fn escaped(value: &str) -> String {
-    let mut text = String::new();
-    for c in value.chars() {
-        match c {
-            '\\' => text += "\\\\",
-            ' '..='~' => text.push(c),
-            _ => {
-                for unit in c.encode_utf16(&mut [0; 2]) {
-                    // Writing to a string cannot fail.
-                    let _ = write!(text, "\\u{unit:04x}");
-                }
-            }
-        }
-    }
-
-    text
 }

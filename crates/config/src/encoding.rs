@@ -14,9 +14,9 @@ pub enum EncodingError {
     /// The file begins as UTF-16, but is not valid.
     #[error("the file is UTF-16 and damaged, or partly in another encoding: save it as UTF-8")]
     InvalidUtf16,
-    /// The file contains zero bytes that are no part of UTF-16.
+    /// The file contains zero bytes that are no part of UTF-16 with a byte-order mark.
     #[error(
-        "the file contains zero bytes: it is not a text file, or parts of it have different encodings"
+        "the file contains zero bytes: it is not text, or is UTF-16 without a byte-order mark, or mixes encodings: save it as UTF-8"
     )]
     NotText,
 }
@@ -24,7 +24,7 @@ pub enum EncodingError {
 /// The contents of a file.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Contents {
-    /// Text in UTF-8 or UTF-16, identified by a byte-order mark or by the zero bytes of UTF-16.
+    /// Text in UTF-8 or UTF-16, identified by a byte-order mark.
     Unicode(String),
     /// Bytes in an encoding that nothing identifies.
     Unidentified(Vec<u8>),
@@ -47,24 +47,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Contents, EncodingError> {
                 .count();
             EncodingError::InvalidUtf8(line)
         })?,
-        _ if bytes.contains(&0) => {
-            let zeros = |first: usize| {
-                bytes
-                    .iter()
-                    .skip(first)
-                    .step_by(2)
-                    .filter(|byte| **byte == 0)
-                    .count()
-            };
-
-            let most = bytes.len() / 4;
-
-            match (zeros(0), zeros(1)) {
-                (high, low) if low > most && low > high => utf_16(bytes, u16::from_le_bytes)?,
-                (high, _) if high > most => utf_16(bytes, u16::from_be_bytes)?,
-                _ => return Err(EncodingError::NotText),
-            }
-        }
+        _ if bytes.contains(&0) => return Err(EncodingError::NotText),
         _ => {
             let mut rest = bytes;
             let mut kept = Vec::with_capacity(bytes.len());
@@ -129,7 +112,7 @@ mod tests {
 
         for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
             assert_eq!(decode(&units(&marked, bytes)), unicode);
-            assert_eq!(decode(&units(TEXT, bytes)), unicode);
+            assert_eq!(decode(&units(TEXT, bytes)), Err(EncodingError::NotText));
         }
 
         assert_eq!(

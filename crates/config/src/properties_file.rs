@@ -53,6 +53,31 @@ pub fn parse_text(text: &str) -> Vec<Entry> {
     parse(&text.encode_utf16().collect::<Vec<_>>())
 }
 
+/// Writes an entry as a line of ASCII, from which Java and [`parse_file`] read the same key and value.
+#[must_use]
+pub fn line(key: &str, value: &str) -> String {
+    // Blanks at the beginning of a value would be skipped.
+    let guard = if value.starts_with(' ') { "\\" } else { "" };
+
+    format!("{}={guard}{}\n", escaped(key, " =:#!"), escaped(value, ""))
+}
+
+fn escaped(text: &str, special: &str) -> String {
+    let mut escaped = String::new();
+    for unit in text.encode_utf16() {
+        match u8::try_from(unit).map(char::from) {
+            Ok('\n') => escaped.push_str("\\n"),
+            Ok(character) if character == '\\' || special.contains(character) => {
+                escaped.extend(['\\', character]);
+            }
+            Ok(character @ ' '..='~') => escaped.push(character),
+            _ => escaped.push_str(&format!("\\u{unit:04x}")),
+        }
+    }
+
+    escaped
+}
+
 const BACKSLASH: u16 = b'\\' as u16;
 
 fn is_one_of(unit: u16, characters: &[u8]) -> bool {
@@ -220,6 +245,15 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    proptest! {
+        #[test]
+        fn a_written_entry_is_read_back(key in "(?s).{1,8}", value in "(?s) ?.{0,8}") {
+            let entries = parse_latin_1(line(&key, &value).as_bytes());
+            let read: Vec<_> = entries.into_iter().map(|it| (it.key, it.value)).collect();
+            prop_assert_eq!(read, [(key, value)]);
+        }
+    }
 
     fn check(text: &str, expected: &[(usize, &str, &str)]) {
         let entries = parse_text(text);

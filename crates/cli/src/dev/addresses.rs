@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use dohle_certificates::escaped_property;
+use dohle_config::properties_file;
 use serde_json::json;
 
 use super::cluster::DevCluster;
@@ -25,7 +25,7 @@ impl Addresses<'_> {
     pub(super) fn write_files(&self) -> anyhow::Result<()> {
         let java = self.java_settings().into_iter();
         let java: String = java
-            .map(|(name, value)| format!("{name}={}\n", escaped_property(&value)))
+            .map(|(name, value)| properties_file::line(name, &value))
             .collect();
         write_private(&self.java_file(), java.as_bytes())?;
 

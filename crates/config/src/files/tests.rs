@@ -132,11 +132,6 @@ fn samples_describe_the_same_node_however_they_are_saved() {
                 "UTF-16, big-endian",
                 utf_16(&marked, u16::to_be_bytes),
             ),
-            (
-                file,
-                "UTF-16 without a mark",
-                utf_16(text, u16::to_le_bytes),
-            ),
             (file, "Latin-1 in a comment", latin_1),
             (
                 file,

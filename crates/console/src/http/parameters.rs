@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use percent_encoding::percent_decode;
+use dohle_http::server::form_fields;
 
 use super::response::PageError;
 
@@ -29,28 +29,9 @@ impl Parameters {
             return Err(PageError::invalid("The request has too many fields."));
         }
 
-        let decode = |part: &[u8]| {
-            let spaced: Vec<u8> = part
-                .iter()
-                .map(|&byte| if byte == b'+' { b' ' } else { byte })
-                .collect();
-
-            String::from_utf8(percent_decode(&spaced).collect())
-                .map_err(|_| PageError::invalid("The request contains text that is not UTF-8."))
-        };
-
-        let fields = encoded
-            .split(|&byte| byte == b'&')
-            .filter(|field| !field.is_empty())
-            .map(|field| {
-                let mut parts = field.splitn(2, |&byte| byte == b'=');
-                Ok((
-                    decode(parts.next().unwrap_or_default())?,
-                    decode(parts.next().unwrap_or_default())?,
-                ))
-            });
-
-        fields.collect::<Result<_, _>>().map(Self)
+        form_fields(encoded)
+            .map(Self)
+            .map_err(|_| PageError::invalid("The request contains text that is not UTF-8."))
     }
 
     /// The first value of a field, exactly as it was sent. Browsers send the line breaks of a text area as CR LF.

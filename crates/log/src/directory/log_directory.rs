@@ -173,6 +173,7 @@ impl LogDirectory {
             })?,
         };
 
+        // Not `properties_file`: a cluster id may be any text, and is stored as UTF-8 without escapes.
         let text = String::from_utf8_lossy(&bytes).into_owned();
         let properties: BTreeMap<&str, &str> = text
             .lines()

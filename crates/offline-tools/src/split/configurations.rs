@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
-use dohle_config::{ServerConfig, Settings};
+use dohle_config::{ServerConfig, Settings, properties_file};
 use dohle_seams::Disk;
 
 use super::files::{self, Files};
@@ -273,22 +273,6 @@ fn controller_addresses(config: &ServerConfig) -> String {
 fn lines(properties: &Properties) -> String {
     properties
         .iter()
-        .map(|(name, value)| escaped(name, " =:#!") + "=" + &escaped(value, "") + "\n")
+        .map(|(name, value)| properties_file::line(name, value))
         .collect()
-}
-
-fn escaped(text: &str, special: &str) -> String {
-    let mut escaped = String::new();
-    for unit in text.encode_utf16() {
-        match u8::try_from(unit).map(char::from) {
-            Ok('\n') => escaped.push_str("\\n"),
-            Ok(character) if character == '\\' || special.contains(character) => {
-                escaped.extend(['\\', character])
-            }
-            Ok(character @ ' '..='~') => escaped.push(character),
-            _ => escaped.push_str(&format!("\\u{unit:04x}")),
-        }
-    }
-
-    escaped
 }

@@ -1,6 +1,9 @@
 //! The path, the parameters and the body of a request.
 
+use std::str::Utf8Error;
+
 use bytes::Bytes;
+use dohle_http::server::form_fields;
 use hyper::{HeaderMap, Method, Uri};
 use percent_encoding::percent_decode_str;
 use serde::de::DeserializeOwned;
@@ -59,11 +62,8 @@ impl ApiRequest {
             segments.drain(..2);
         }
 
-        let mut parameters = Vec::new();
-        for parameter in uri.query().unwrap_or_default().replace('+', " ").split('&') {
-            let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
-            parameters.push((decode(name)?, decode(value)?));
-        }
+        let query = uri.query().unwrap_or_default();
+        let parameters = form_fields(query.as_bytes()).map_err(not_utf_8)?;
 
         let method = if method == Method::HEAD {
             Method::GET
@@ -207,7 +207,9 @@ impl ApiRequest {
 
 fn decode(text: &str) -> Result<String, ApiError> {
     let decoded = percent_decode_str(text).decode_utf8();
-    decoded
-        .map(String::from)
-        .map_err(|_| Code::BadRequest.because("The address is not UTF-8."))
+    decoded.map(String::from).map_err(not_utf_8)
+}
+
+fn not_utf_8(_: Utf8Error) -> ApiError {
+    Code::BadRequest.because("The address is not UTF-8.")
 }

@@ -57,18 +57,9 @@ fn without_dots(path: &str) -> String {
 
 /// Replaces the escapes with `%` in a fragment. A `%` that begins none stands for itself.
 pub(super) fn decode_fragment(fragment: &str) -> String {
-    let mut pieces = fragment.split('%');
-    let mut bytes = pieces.next().unwrap_or_default().as_bytes().to_vec();
-    for piece in pieces {
-        let digits = piece
-            .get(..2)
-            .filter(|it| it.bytes().all(|digit| digit.is_ascii_hexdigit()));
-        let escaped = digits.and_then(|it| u8::from_str_radix(it, 16).ok());
-        bytes.push(escaped.unwrap_or(b'%'));
-        bytes.extend(piece.bytes().skip(if escaped.is_some() { 2 } else { 0 }));
-    }
-
-    String::from_utf8_lossy(&bytes).into_owned()
+    percent_encoding::percent_decode_str(fragment)
+        .decode_utf8_lossy()
+        .into_owned()
 }
 
 /// The name that a token of a pointer stands for.
