@@ -310,7 +310,7 @@ impl Disk for LiveDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        fs::rename(from, to)
+        owners::rename(from, to)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {

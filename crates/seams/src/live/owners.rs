@@ -46,12 +46,7 @@ pub(super) fn create_directories(path: &Path) -> io::Result<()> {
             created => created?,
         }
 
-        // The owner of its parent may have replaced it by now.
-        let flags = (OFlags::DIRECTORY | OFlags::NOFOLLOW).bits().cast_signed();
-        let opened = OpenOptions::new()
-            .read(true)
-            .custom_flags(flags)
-            .open(folder)?;
+        let opened = open_itself(folder, OFlags::DIRECTORY)?;
         inherit(&opened, folder)?;
 
         // An operator gives only the directory itself to its service, which must get through the parents of root.
@@ -62,6 +57,33 @@ pub(super) fn create_directories(path: &Path) -> io::Result<()> {
     }
 
     Ok(())
+}
+
+/// Renames a file or a folder. A file of root's that changes its folder, as an upload to a bucket does, gets the owner of
+/// the new one.
+pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    if !IS_INHERITING.load(Ordering::Relaxed) || from.parent() == to.parent() {
+        return fs::rename(from, to);
+    }
+
+    if from.symlink_metadata()?.is_file() {
+        let opened = open_itself(from, OFlags::NONBLOCK)?;
+
+        // With a second name, it could be any file of the system.
+        let facts = opened.metadata()?;
+        if facts.uid() == 0 && facts.nlink() == 1 {
+            inherit(&opened, to)?;
+        }
+    }
+
+    fs::rename(from, to)
+}
+
+/// Opens without following a link, by which the owner of the parent may have replaced the path.
+fn open_itself(path: &Path, flags: OFlags) -> io::Result<File> {
+    let flags = (flags | OFlags::NOFOLLOW).bits().cast_signed();
+
+    OpenOptions::new().read(true).custom_flags(flags).open(path)
 }
 
 fn inherit(created: &File, path: &Path) -> io::Result<()> {
