@@ -47,8 +47,8 @@ monitoring.listener without monitoring.metrics.local.only.
 
 type Page = (StatusCode, &'static str, Bytes);
 
-/// Where metrics and health are served, and to whom. A `monitoring.listener` beyond loopback is the operator's choice to
-/// show the metrics without a login.
+/// Where metrics and health are served, and to whom. A `monitoring.listener` beyond loopback is the operator's choice
+/// to show the metrics without a login.
 pub(crate) struct MonitoringPort {
     port: Port,
     /// Whether other machines get only the health checks.
@@ -96,7 +96,8 @@ pub(crate) struct Monitoring {
 }
 
 impl Monitoring {
-    /// Listens on the port, if there is one. A busy port is only logged, because nodes on one machine share the default.
+    /// Listens on the port, if there is one. A busy port is only logged, because nodes on one machine share the
+    /// default.
     pub(crate) fn start(port: Option<MonitoringPort>, environment: &Environment) -> Self {
         let monitoring = Self {
             node: Arc::default(),

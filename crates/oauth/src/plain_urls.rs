@@ -1,5 +1,5 @@
-//! Keeps the provider off plain HTTP where Kafka's own connections have TLS. Whoever reads a request for a token has the
-//! client's secret, and whoever changes the keys on their way can sign any token.
+//! Keeps the provider off plain HTTP where Kafka's own connections have TLS. Whoever reads a request for a token has
+//! the client's secret, and whoever changes the keys on their way can sign any token.
 
 use dohle_http::server::is_loopback;
 use dohle_security::jaas::JavaOptions;

@@ -1,5 +1,6 @@
 //! Lets root run the commands that convert metadata for a service that runs as another user. The disk gives new
-//! files the owner of their folder, but RocksDB creates its own, and the folder of a container's volume belongs to root.
+//! files the owner of their folder, but RocksDB creates its own, and the folder of a container's volume belongs to
+//! root.
 
 use std::ffi::OsStr;
 use std::fs::Metadata;

@@ -58,8 +58,8 @@ impl StoreValidity {
     }
 }
 
-/// Describes the stores that `options` name. `chains` has the certificates of each key, and `trusted` those of the trust
-/// store.
+/// Describes the stores that `options` name. `chains` has the certificates of each key, and `trusted` those of the
+/// trust store.
 pub(crate) fn of_stores(
     options: &TlsOptions,
     chains: &[Vec<X509Certificate<'_>>],

@@ -1,5 +1,5 @@
-//! DescribeNodeSecurity (API key 10034, ours): tells `dohle status` and the console when the certificates of a node end,
-//! which of its HTTP ports stay closed, and whether other accounts can read its metadata.
+//! DescribeNodeSecurity (API key 10034, ours): tells `dohle status` and the console when the certificates of a node
+//! end, which of its HTTP ports stay closed, and whether other accounts can read its metadata.
 
 use std::sync::Arc;
 

@@ -65,7 +65,8 @@ pub(super) fn ip_address(host: &str) -> Option<IpAddr> {
         .ok()
 }
 
-/// Reads the key store, and again when it is renewed. `text` looks up [`KEY_STORE`] and its passwords. `None` if there is none. Blocks.
+/// Reads the key store, and again when it is renewed. `text` looks up [`KEY_STORE`] and its passwords. `None` if there
+/// is none. Blocks.
 ///
 /// # Errors
 /// What is wrong with [`KEY_STORE`], as a message for the operator.

@@ -59,8 +59,8 @@ pub(super) fn create_directories(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Renames a file or a folder. A file of root's that changes its folder, as an upload to a bucket does, gets the owner of
-/// the new one.
+/// Renames a file or a folder. A file of root's that changes its folder, as an upload to a bucket does, gets the owner
+/// of the new one.
 pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     if !IS_INHERITING.load(Ordering::Relaxed) || from.parent() == to.parent() {
         return fs::rename(from, to);

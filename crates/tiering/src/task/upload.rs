@@ -252,7 +252,8 @@ impl ReplicaTask {
         is_fit.then_some(tail)
     }
 
-    /// Fills a tail. `None` if its records cannot be read, have a gap or secrets, or are much larger than was estimated.
+    /// Fills a tail. `None` if its records cannot be read, have a gap or secrets, or are much larger than was
+    /// estimated.
     async fn read_batches(&self, tail: &mut Tail) -> Option<()> {
         self.sync().await.ok()?;
 
