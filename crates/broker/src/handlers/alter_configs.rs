@@ -1,68 +1,61 @@
 //! AlterConfigs (API key 33): replaces all settings of a resource (KIP-133).
 
-use std::sync::Arc;
-
 use dohle_metadata::config_resource_type::{BROKER, CLIENT_METRICS, GROUP, TOPIC};
 use dohle_protocol::messages::alter_configs_request::AlterConfigsResource;
 use dohle_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use dohle_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 
+use super::altered_configs::{self, AlterRequest, ResourceKey, ResourceResult};
 use super::{Answer, RequestContext};
-use crate::authorization::access::{Access, message};
+use crate::authorization::access::Access;
 use crate::authorization::api::{Api, Authorization};
-use crate::metadata::controller_change::{ErrorResponse, Forwarded, error_fields};
+use crate::metadata::controller_change::{ErrorResponse, Forwarded};
 use crate::request::config_requests::{
-    AlterConfigError, ControllerResults, Step, authorization_error, check_broker_settings,
-    check_entries, check_stores, layer_of, preprocess, results, unknown_resource_type,
+    AlterConfigError, Step, check_broker_settings, check_entries, check_stores, layer_of,
+    unknown_resource_type,
 };
 
 impl Api for AlterConfigsRequest {
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<AlterConfigsResponse> {
-        let mut refused = Vec::new();
-        self.resources.retain(|resource| {
-            let error =
-                authorization_error(access, resource.resource_type, &resource.resource_name);
-            let Some(error) = error else {
-                return true;
-            };
-
-            refused.push(AlterConfigsResourceResponse {
-                error_code: error.code(),
-                error_message: message(error),
-                resource_type: resource.resource_type,
-                resource_name: resource.resource_name.clone(),
-            });
-            false
-        });
-
-        Authorization::partial(move |response: &mut AlterConfigsResponse| {
-            response.responses.extend(refused)
-        })
+        altered_configs::authorize(self, access)
     }
 }
 
 impl Forwarded for AlterConfigsRequest {
     fn error_response(&self) -> ErrorResponse<AlterConfigsResponse> {
-        let resources: Vec<_> = self
-            .resources
-            .iter()
-            .map(|it| (it.resource_type, it.resource_name.clone()))
-            .collect();
+        altered_configs::error_response(self)
+    }
+}
 
-        Box::new(move |error| {
-            let (error_code, error_message) = error_fields(error);
-            let result = |(resource_type, resource_name)| AlterConfigsResourceResponse {
+impl AlterRequest for AlterConfigsRequest {
+    fn keys(&self) -> Vec<ResourceKey> {
+        let key = |it: &AlterConfigsResource| (it.resource_type, it.resource_name.clone());
+        self.resources.iter().map(key).collect()
+    }
+
+    fn retain(&mut self, mut keeps: impl FnMut(i8, &str) -> bool) {
+        self.resources
+            .retain(|it| keeps(it.resource_type, &it.resource_name));
+    }
+
+    fn add_results(response: &mut AlterConfigsResponse, results: Vec<ResourceResult>) {
+        for ((resource_type, resource_name), (error_code, error_message)) in results {
+            response.responses.push(AlterConfigsResourceResponse {
                 error_code,
-                error_message: error_message.clone(),
+                error_message,
                 resource_type,
                 resource_name,
-            };
+            });
+        }
+    }
 
-            AlterConfigsResponse {
-                responses: resources.into_iter().map(result).collect(),
-                ..Default::default()
-            }
-        })
+    fn results(response: AlterConfigsResponse) -> Vec<ResourceResult> {
+        let result = |it: AlterConfigsResourceResponse| {
+            let key = (it.resource_type, it.resource_name);
+            (key, (it.error_code, it.error_message))
+        };
+
+        response.responses.into_iter().map(result).collect()
     }
 }
 
@@ -71,57 +64,10 @@ pub(crate) async fn handle(
     context: &RequestContext<'_>,
     request: AlterConfigsRequest,
 ) -> Answer<AlterConfigsResponse> {
-    let AlterConfigsRequest {
-        resources,
-        validate_only,
-    } = request;
-    let key = |it: &AlterConfigsResource| (it.resource_type, it.resource_name.clone());
+    let check = |resource| check(context, resource);
+    let outcomes = altered_configs::check_each(request.keys(), &request.resources, check).await;
 
-    let outcomes = preprocess(
-        &resources,
-        |it| (it.resource_type, &it.resource_name),
-        |resource| check(context, resource),
-    )
-    .await;
-
-    let keys: Vec<_> = resources.iter().map(key).collect();
-    let left = resources
-        .into_iter()
-        .zip(&outcomes)
-        .filter(|(_, outcome)| **outcome == Ok(Step::Forward));
-    let left: Vec<_> = left.map(|(resource, _)| resource).collect();
-    if left.is_empty() {
-        return Answer::Now(answer(keys, outcomes, &ControllerResults::new()));
-    }
-
-    let broker = Arc::clone(context.broker);
-    let client = context.client();
-    Answer::Later(Box::pin(async move {
-        let left_keys: Vec<_> = left.iter().map(key).collect();
-        let change = AlterConfigsRequest {
-            resources: left,
-            validate_only,
-        };
-
-        let decided: ControllerResults = match broker.forwarder.after_change(change, client).await {
-            Ok(response) => response
-                .responses
-                .into_iter()
-                .map(|it| {
-                    (
-                        (it.resource_type, it.resource_name),
-                        (it.error_code, it.error_message),
-                    )
-                })
-                .collect(),
-            Err(error) => left_keys
-                .into_iter()
-                .map(|key| (key, error_fields(&error)))
-                .collect(),
-        };
-
-        answer(keys, outcomes, &decided)
-    }))
+    altered_configs::forward(context, request, outcomes)
 }
 
 /// Validates a resource on this broker, before it goes to the controller.
@@ -156,27 +102,5 @@ async fn check(
         TOPIC | CLIENT_METRICS | GROUP => Ok(Step::Forward),
         // This request cannot change the levels of loggers.
         other => Err(unknown_resource_type(other)),
-    }
-}
-
-fn answer(
-    keys: Vec<(i8, String)>,
-    outcomes: Vec<Result<Step, AlterConfigError>>,
-    decided: &ControllerResults,
-) -> AlterConfigsResponse {
-    let responses = results(keys, outcomes, decided).map(|(resource, error)| {
-        let (resource_type, resource_name) = resource;
-        let (error_code, error_message) = error;
-        AlterConfigsResourceResponse {
-            error_code,
-            error_message,
-            resource_type,
-            resource_name,
-        }
-    });
-
-    AlterConfigsResponse {
-        responses: responses.collect(),
-        ..Default::default()
     }
 }

@@ -6,9 +6,8 @@ use dohle_metadata::features::has_share_groups;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::share_group_describe_response::DescribedGroup;
 use dohle_protocol::messages::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
-use dohle_security::{Operation, ResourceType};
 
-use super::authorized_operations::GROUP_OPERATIONS;
+use super::described_groups::{self, Description, Fields};
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
 use crate::authorization::api::{Api, Authorization};
@@ -20,56 +19,28 @@ impl Api for ShareGroupDescribeRequest {
     }
 
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<ShareGroupDescribeResponse> {
-        let denied: Vec<String> = self
-            .group_ids
-            .extract_if(.., |id| !access.group(Operation::Describe, id))
-            .collect();
-        let access = access.clone();
-
-        Authorization::partial(move |response: &mut ShareGroupDescribeResponse| {
-            for group in &mut response.groups {
-                restrict(group, &access);
-            }
-
-            let refused = denied
-                .into_iter()
-                .map(|id| refusal(id, ErrorCode::GroupAuthorizationFailed));
-            response.groups.splice(..0, refused);
+        let complete = described_groups::authorize(&mut self.group_ids, access);
+        Authorization::partial(|response: &mut ShareGroupDescribeResponse| {
+            complete(&mut response.groups)
         })
     }
 }
 
-fn refusal(group_id: String, error: ErrorCode) -> DescribedGroup {
-    DescribedGroup {
-        group_id,
-        error_code: error.code(),
-        ..Default::default()
+impl Description for DescribedGroup {
+    fn topics(&self) -> BTreeSet<&String> {
+        let assignments = self.members.iter().map(|member| &member.assignment);
+        let assigned = assignments.flat_map(|assignment| &assignment.topic_partitions);
+
+        assigned.map(|topic| &topic.topic_name).collect()
     }
-}
 
-/// Hides a group that reads a topic which the client may not see.
-fn restrict(group: &mut DescribedGroup, access: &Access) {
-    let assigned = group
-        .members
-        .iter()
-        .flat_map(|member| &member.assignment.topic_partitions);
-    let topics: BTreeSet<_> = assigned.map(|topic| &topic.topic_name).collect();
-    let sees_all = topics
-        .into_iter()
-        .all(|name| access.topic(Operation::Describe, name));
-
-    if !sees_all {
-        *group = refusal(
-            std::mem::take(&mut group.group_id),
-            ErrorCode::TopicAuthorizationFailed,
-        );
-        group.error_message = Some(
-            "The group has described topic(s) that the client is not authorized to describe."
-                .to_owned(),
-        );
-    } else if group.authorized_operations != i32::MIN {
-        group.authorized_operations =
-            access.operations(GROUP_OPERATIONS, ResourceType::Group, &group.group_id);
+    fn fields(&mut self) -> Fields<'_> {
+        Fields {
+            group_id: &mut self.group_id,
+            error_code: &mut self.error_code,
+            error_message: &mut self.error_message,
+            authorized_operations: &mut self.authorized_operations,
+        }
     }
 }
 
@@ -79,11 +50,7 @@ pub(crate) async fn handle(
     request: ShareGroupDescribeRequest,
 ) -> Answer<ShareGroupDescribeResponse> {
     if !has_share_groups(&context.image) {
-        let groups = request
-            .group_ids
-            .into_iter()
-            .map(|id| refusal(id, ErrorCode::UnsupportedVersion))
-            .collect();
+        let groups = described_groups::refusals(request.group_ids, ErrorCode::UnsupportedVersion);
         return Answer::Now(ShareGroupDescribeResponse {
             groups,
             ..Default::default()
@@ -93,10 +60,8 @@ pub(crate) async fn handle(
     let coordinator = context.broker.coordinators.groups.clone();
     Answer::Later(Box::pin(async move {
         let mut groups = coordinator.share_group_describe(request.group_ids).await;
-        for group in &mut groups {
-            if request.include_authorized_operations && group.error_code == 0 {
-                group.authorized_operations = GROUP_OPERATIONS;
-            }
+        if request.include_authorized_operations {
+            described_groups::include_operations(&mut groups);
         }
 
         ShareGroupDescribeResponse {

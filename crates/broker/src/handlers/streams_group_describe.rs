@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::streams_group_describe_response::DescribedGroup;
 use dohle_protocol::messages::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
-use dohle_security::{Operation, ResourceType};
 
-use super::authorized_operations::GROUP_OPERATIONS;
+use super::described_groups::{self, Description, Fields};
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
 use crate::authorization::api::{Api, Authorization};
@@ -23,67 +22,44 @@ impl Api for StreamsGroupDescribeRequest {
         access: &Access,
         _: i16,
     ) -> Authorization<StreamsGroupDescribeResponse> {
-        let denied: Vec<String> = self
-            .group_ids
-            .extract_if(.., |id| !access.group(Operation::Describe, id))
-            .collect();
-        let access = access.clone();
-
-        Authorization::partial(move |response: &mut StreamsGroupDescribeResponse| {
-            for group in &mut response.groups {
-                restrict(group, &access);
-            }
-
-            let refused = denied
-                .into_iter()
-                .map(|id| refusal(id, ErrorCode::GroupAuthorizationFailed));
-            response.groups.splice(..0, refused);
+        let complete = described_groups::authorize(&mut self.group_ids, access);
+        Authorization::partial(|response: &mut StreamsGroupDescribeResponse| {
+            complete(&mut response.groups)
         })
     }
 }
 
-fn refusal(group_id: String, error: ErrorCode) -> DescribedGroup {
-    DescribedGroup {
-        group_id,
-        error_code: error.code(),
-        ..Default::default()
+impl Description for DescribedGroup {
+    const HIDDEN: &str =
+        "The described group uses topics that the client is not authorized to describe.";
+
+    fn topics(&self) -> BTreeSet<&String> {
+        let subtopologies = self
+            .topology
+            .iter()
+            .flat_map(|topology| topology.subtopologies.iter().flatten());
+
+        let mut names = BTreeSet::new();
+        for subtopology in subtopologies {
+            let internal = subtopology
+                .repartition_source_topics
+                .iter()
+                .chain(&subtopology.state_changelog_topics);
+            names.extend(internal.map(|topic| &topic.name));
+            names.extend(&subtopology.source_topics);
+            names.extend(&subtopology.repartition_sink_topics);
+        }
+
+        names
     }
-}
 
-/// Hides a group whose topology has a topic that the client may not see.
-fn restrict(group: &mut DescribedGroup, access: &Access) {
-    let subtopologies = group
-        .topology
-        .iter()
-        .flat_map(|topology| topology.subtopologies.iter().flatten());
-    let topics = subtopologies.flat_map(|it| {
-        let internal = it
-            .repartition_source_topics
-            .iter()
-            .chain(&it.state_changelog_topics);
-
-        it.source_topics
-            .iter()
-            .chain(&it.repartition_sink_topics)
-            .chain(internal.map(|topic| &topic.name))
-    });
-
-    let sees_all = topics
-        .collect::<BTreeSet<_>>()
-        .into_iter()
-        .all(|name| access.topic(Operation::Describe, name));
-    if !sees_all {
-        *group = refusal(
-            std::mem::take(&mut group.group_id),
-            ErrorCode::TopicAuthorizationFailed,
-        );
-        group.error_message = Some(
-            "The described group uses topics that the client is not authorized to describe."
-                .to_owned(),
-        );
-    } else if group.authorized_operations != i32::MIN {
-        group.authorized_operations =
-            access.operations(GROUP_OPERATIONS, ResourceType::Group, &group.group_id);
+    fn fields(&mut self) -> Fields<'_> {
+        Fields {
+            group_id: &mut self.group_id,
+            error_code: &mut self.error_code,
+            error_message: &mut self.error_message,
+            authorized_operations: &mut self.authorized_operations,
+        }
     }
 }
 
@@ -93,11 +69,7 @@ pub(crate) async fn handle(
     request: StreamsGroupDescribeRequest,
 ) -> Answer<StreamsGroupDescribeResponse> {
     if !context.serves_streams_groups() {
-        let groups = request
-            .group_ids
-            .into_iter()
-            .map(|id| refusal(id, ErrorCode::UnsupportedVersion))
-            .collect();
+        let groups = described_groups::refusals(request.group_ids, ErrorCode::UnsupportedVersion);
         return Answer::Now(StreamsGroupDescribeResponse {
             groups,
             ..Default::default()
@@ -109,10 +81,8 @@ pub(crate) async fn handle(
         let mut groups = coordinator
             .streams_group_describe(request.group_ids, request.include_topology_description)
             .await;
-        for group in &mut groups {
-            if request.include_authorized_operations && group.error_code == 0 {
-                group.authorized_operations = GROUP_OPERATIONS;
-            }
+        if request.include_authorized_operations {
+            described_groups::include_operations(&mut groups);
         }
 
         StreamsGroupDescribeResponse {

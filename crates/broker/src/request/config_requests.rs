@@ -32,7 +32,8 @@ pub(crate) enum Step {
     Done,
 }
 
-fn invalid(message: impl Into<String>) -> AlterConfigError {
+/// INVALID_REQUEST with this message.
+pub(crate) fn invalid(message: impl Into<String>) -> AlterConfigError {
     (ErrorCode::InvalidRequest, Some(message.into()))
 }
 
@@ -58,51 +59,6 @@ pub(crate) fn authorization_error(
     };
 
     (!is_allowed).then_some(error)
-}
-
-/// Checks the resources of a request in order. Every occurrence of a repeated resource is rejected.
-pub(crate) async fn preprocess<'r, R, F: Future<Output = Result<Step, AlterConfigError>>>(
-    resources: &'r [R],
-    key: impl for<'a> Fn(&'a R) -> (i8, &'a str),
-    mut check: impl FnMut(&'r R) -> F,
-) -> Vec<Result<Step, AlterConfigError>> {
-    let mut times: BTreeMap<(i8, &str), usize> = BTreeMap::new();
-    for resource in resources {
-        *times.entry(key(resource)).or_default() += 1;
-    }
-
-    let mut outcomes = Vec::with_capacity(resources.len());
-    for resource in resources {
-        outcomes.push(match times[&key(resource)] {
-            1 => check(resource).await,
-            _ => Err(invalid("Each resource must appear at most once.")),
-        });
-    }
-
-    outcomes
-}
-
-/// The controller's results: type and name of each resource, with error code and message.
-pub(crate) type ControllerResults = BTreeMap<(i8, String), (i16, Option<String>)>;
-
-/// Returns one result per resource, from this broker or from the controller.
-pub(crate) fn results(
-    keys: Vec<(i8, String)>,
-    outcomes: Vec<Result<Step, AlterConfigError>>,
-    decided: &ControllerResults,
-) -> impl Iterator<Item = ((i8, String), (i16, Option<String>))> {
-    keys.into_iter().zip(outcomes).map(|(key, outcome)| {
-        let result = match outcome {
-            Ok(Step::Done) => (ErrorCode::None.code(), None),
-            Err((code, message)) => (code.code(), message),
-            Ok(Step::Forward) => {
-                let none = (ErrorCode::UnknownServerError.code(), None);
-                decided.get(&key).cloned().unwrap_or(none)
-            }
-        };
-
-        (key, result)
-    })
 }
 
 /// Rejects duplicate names first, then null values.
