@@ -259,6 +259,7 @@ impl Service {
         }
 
         let deadline = Instant::now() + FAILOVER_TIME_MAX;
+        let mut retries = Backoff::constant(Duration::from_millis(100)).retry_until(deadline);
         loop {
             let Err(error) = self.topic.catch_up().await else {
                 return self.decide(request);
@@ -266,11 +267,9 @@ impl Service {
             if let Some(decision) = (freshness != Freshness::Latest).then(known).flatten() {
                 return Ok(decision);
             }
-            if !error.is_temporary() || Instant::now() >= deadline {
+            if !error.is_temporary() || !retries.wait().await {
                 return Err(error);
             }
-
-            sleep(Duration::from_millis(100)).await;
         }
     }
 

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use tokio::time::{Instant, sleep};
+
 use crate::randomness::{Randomness, RandomnessExt};
 
 /// Delays that double from the first one up to a maximum.
@@ -21,6 +23,21 @@ impl Backoff {
             first,
             max,
             failures: 0,
+        }
+    }
+
+    /// Creates a backoff whose delays are all the same.
+    #[must_use]
+    pub const fn constant(delay: Duration) -> Self {
+        Self::new(delay, delay)
+    }
+
+    /// Gives the attempts an end. The last one begins at most one delay after the deadline.
+    #[must_use]
+    pub fn retry_until(self, deadline: Instant) -> Retries {
+        Retries {
+            backoff: self,
+            deadline,
         }
     }
 
@@ -57,6 +74,26 @@ impl Backoff {
     }
 }
 
+/// The attempts that remain until a deadline.
+#[derive(Clone, Copy, Debug)]
+pub struct Retries {
+    backoff: Backoff,
+    deadline: Instant,
+}
+
+impl Retries {
+    /// Waits for the next attempt. Returns `false` at once if the deadline has passed.
+    #[must_use]
+    pub async fn wait(&mut self) -> bool {
+        if Instant::now() >= self.deadline {
+            return false;
+        }
+
+        sleep(self.backoff.next_delay()).await;
+        true
+    }
+}
+
 /// A random time below `limit`. Added to a delay, it keeps nodes that have failed together from returning together.
 #[must_use]
 pub fn jitter(limit: Duration, randomness: &dyn Randomness) -> Duration {
@@ -86,6 +123,20 @@ mod tests {
             (backoff.has_reached_max(), backoff.next_delay()),
             (false, SECOND)
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn retries_end_with_the_first_attempt_after_the_deadline() {
+        let began = Instant::now();
+        let mut retries = Backoff::new(SECOND, 4 * SECOND).retry_until(began + 9 * SECOND);
+
+        let mut attempts = Vec::new();
+        while retries.wait().await {
+            attempts.push(began.elapsed().as_secs());
+        }
+
+        assert_eq!(attempts, [1, 3, 7, 11]);
+        assert_eq!(began.elapsed(), 11 * SECOND);
     }
 
     #[test]

@@ -31,7 +31,7 @@ pub mod workers;
 
 use std::sync::Arc;
 
-pub use backoff::{Backoff, jitter};
+pub use backoff::{Backoff, Retries, jitter};
 pub use clock::WallClock;
 pub use disk::{
     DirectoryEntry, Disk, DiskFile, DiskLock, DiskSpace, Fault, FileFacts, OpenMode, reserve_bytes,

@@ -9,8 +9,9 @@ use dohle_protocol::{ErrorCode, Message};
 use dohle_quorum::{
     CommittedResponse, ControllerHandle, ControllerRequest, Decide, QuorumError, VoterRequest,
 };
+use dohle_seams::Backoff;
 use dohle_security::ClientIdentity;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use crate::authorization::access::{self, Access, AuditedAuthorizer};
 use crate::authorization::api::{Api, Authorization};
@@ -94,19 +95,18 @@ impl Forwarder {
         request: Q,
         client: ClientIdentity,
     ) -> Result<Q::Response, QuorumError> {
-        let end = Instant::now() + REGISTRATIONS_WAIT;
+        let deadline = Instant::now() + REGISTRATIONS_WAIT;
+        let mut retries = Backoff::constant(REGISTRATIONS_DELAY).retry_until(deadline);
         loop {
             let response = self.after_change(request.clone(), client.clone()).await?;
             let mut codes = Vec::new();
             response.visit_errors(&mut |code| codes.push(code));
 
             let has = |code: ErrorCode| codes.contains(&code.code());
-            if !has(ErrorCode::UnsupportedVersion) || has(ErrorCode::None) || Instant::now() >= end
-            {
+            let is_decided = !has(ErrorCode::UnsupportedVersion) || has(ErrorCode::None);
+            if is_decided || !retries.wait().await {
                 return Ok(response);
             }
-
-            sleep(REGISTRATIONS_DELAY).await;
         }
     }
 

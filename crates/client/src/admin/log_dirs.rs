@@ -9,8 +9,9 @@ use dohle_protocol::messages::alter_replica_log_dirs_request::{
 };
 use dohle_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use dohle_protocol::messages::{AlterReplicaLogDirsRequest, DescribeLogDirsRequest};
+use dohle_seams::Backoff;
 use futures_util::future::join_all;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::{Admin, Results, all};
 use crate::cluster::Route;
@@ -205,9 +206,10 @@ impl Admin {
                 .insert(replica.clone(), path.clone());
         }
 
-        let began = Instant::now();
+        let deadline = Instant::now() + patience;
         let calls = by_broker.into_iter().map(|(broker, mut moves)| async move {
             let mut results = Results::new();
+            let mut retries = Backoff::constant(REPLICA_BACKOFF).retry_until(deadline);
             loop {
                 let answered = self.request_moves(broker, &moves).await;
                 results.extend(results_for(moves.keys().cloned(), answered));
@@ -216,11 +218,9 @@ impl Admin {
                     |error: &ClientError| error.code() == Some(ErrorCode::ReplicaNotAvailable);
                 moves.retain(|replica, _| results[replica].as_ref().is_err_and(is_missing));
 
-                if moves.is_empty() || began.elapsed() >= patience {
+                if moves.is_empty() || !retries.wait().await {
                     return results;
                 }
-
-                sleep(REPLICA_BACKOFF).await;
             }
         });
 
@@ -267,7 +267,7 @@ impl Admin {
     }
 }
 
-/// The reserve of a log directory. Version 0.3.0 has no setting for it, and does not report it.
+/// The reserve of a log directory. Apache Kafka reports none, and gets the one that Dohle has by default.
 pub(super) fn reserve_bytes_of(described: &DescribeLogDirsResult) -> u64 {
     const FIXED_BYTES_MAX: u64 = 2 * 1024 * 1024 * 1024;
 

@@ -4,7 +4,8 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use dohle_seams::Backoff;
+use tokio::time::Instant;
 
 use super::{Admin, OpenTransaction};
 use crate::errors::ClientError;
@@ -25,10 +26,10 @@ impl Admin {
         let mut ending = self
             .list_and_describe(broker, &ENDING_STATES, |_| true)
             .await?;
-        let begun = Instant::now();
-        while !ending.is_empty() && begun.elapsed() < ENDING_MAX {
-            sleep(WATCH_INTERVAL).await;
 
+        let mut retries =
+            Backoff::constant(WATCH_INTERVAL).retry_until(Instant::now() + ENDING_MAX);
+        while !ending.is_empty() && retries.wait().await {
             let is_watched = |id: &str| ending.iter().any(|it| it.id == id);
             let mut still = self
                 .list_and_describe(broker, &ENDING_STATES, is_watched)

@@ -10,6 +10,7 @@ use dohle_protocol::messages::SyncMirrorRequest;
 use dohle_protocol::messages::describe_mirrors_response::DescribedFinding;
 use dohle_protocol::messages::sync_mirror_request::CopiedGroup;
 use dohle_protocol::mirrors::{AHEAD_OF_SOURCE, MirrorState};
+use dohle_seams::Backoff;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -255,7 +256,8 @@ impl Coordinator {
             ..Default::default()
         };
 
-        let started_at = Instant::now();
+        let deadline = Instant::now() + COORDINATOR_PATIENCE;
+        let mut retries = Backoff::constant(POLL_INTERVAL).retry_until(deadline);
         let mut refused = BTreeMap::new();
         loop {
             let mut by_coordinator = BTreeMap::<_, Vec<_>>::new();
@@ -287,11 +289,9 @@ impl Coordinator {
                     .is_some_and(|code| transient.contains(code))
             });
 
-            if groups.is_empty() || started_at.elapsed() >= COORDINATOR_PATIENCE {
+            if groups.is_empty() || !retries.wait().await {
                 return refused;
             }
-
-            sleep(POLL_INTERVAL).await;
         }
     }
 

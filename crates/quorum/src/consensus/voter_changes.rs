@@ -12,7 +12,7 @@ use dohle_protocol::messages::{
     UpdateRaftVoterRequest, UpdateRaftVoterResponse,
 };
 use dohle_protocol::{ErrorCode, Request};
-use dohle_seams::{Randomness, RandomnessExt};
+use dohle_seams::{Backoff, Randomness, RandomnessExt};
 use futures_util::future::BoxFuture;
 use openraft::ChangeMembers;
 use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
@@ -210,12 +210,11 @@ impl VoterChanges {
         }
 
         let end = self.metrics.last_index();
+        let mut retries = Backoff::constant(PROGRESS_CHECK).retry_until(deadline);
         while self.metrics.progress_of(key) < end {
-            if Instant::now() >= deadline {
+            if !retries.wait().await {
                 return Err(VoterChangeError::TimedOut);
             }
-
-            sleep(PROGRESS_CHECK).await;
         }
 
         self.change(ChangeMembers::AddVoterIds(BTreeSet::from([key])), deadline)

@@ -16,8 +16,8 @@ use dohle_client::admin::{
 use dohle_client::{Admin, ClientError, PartitionName};
 use dohle_model::BrokerId;
 use dohle_protocol::ErrorCode;
-use dohle_seams::RandomnessExt;
 use dohle_seams::live::LiveRandomness;
+use dohle_seams::{Backoff, RandomnessExt};
 use tokio::time::{Instant, sleep};
 
 use super::absences::{AbsentBrokers, MissingReplicas, Readiness};
@@ -843,10 +843,9 @@ async fn claim_journal(
             sleep(HAND_OVER).await;
         }
 
-        let began = Instant::now();
+        let mut retries = Backoff::constant(POLL / 5).retry_until(Instant::now() + PROPAGATION_MAX);
         let mut shown = admin.read_journal().await?;
-        while shown == earlier && began.elapsed() < PROPAGATION_MAX {
-            sleep(POLL / 5).await;
+        while shown == earlier && retries.wait().await {
             shown = admin.read_journal().await?;
         }
 

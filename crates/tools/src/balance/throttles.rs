@@ -10,7 +10,8 @@ use dohle_client::admin::{
 use dohle_client::{Admin, ClientError, PartitionName};
 use dohle_model::BrokerId;
 use dohle_protocol::ErrorCode;
-use tokio::time::{Instant, sleep};
+use dohle_seams::Backoff;
+use tokio::time::Instant;
 
 use super::{POLL, PROPAGATION_MAX, without_retries};
 
@@ -349,16 +350,14 @@ async fn write(
     results.retain(|_, result| !result.as_ref().is_err_and(is_deleted));
     all(results)?;
 
-    let began = Instant::now();
+    let mut retries = Backoff::constant(POLL / 5).retry_until(Instant::now() + PROPAGATION_MAX);
     loop {
         let shown = read(admin, &wanted.keys().cloned().collect::<Vec<_>>(), names).await;
         wanted.retain(|resource, values| shown[resource].as_ref().is_ok_and(|it| it != values));
 
         // A value that never appears was overwritten by another client.
-        if wanted.is_empty() || began.elapsed() > PROPAGATION_MAX {
+        if wanted.is_empty() || !retries.wait().await {
             return Ok(());
         }
-
-        sleep(POLL / 5).await;
     }
 }
