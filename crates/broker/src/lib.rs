@@ -60,6 +60,7 @@ pub use node::directories::DirectoriesError;
 pub use node::failure::NodeFailure;
 pub use node::lifecycle::RegistrationError;
 pub use node::listeners::ListenError;
+pub use node::old_nodes::{OldNodes, check_releases};
 pub use node::removed_directories::RemovedDirectory;
 pub use node::{Node, NodeError, NodeOptions};
 pub use process::inspection::Inspect;

@@ -20,6 +20,7 @@ pub(crate) mod lifecycle;
 pub(crate) mod listeners;
 mod load_reports;
 mod log_reports;
+pub(crate) mod old_nodes;
 pub(crate) mod publisher;
 pub(crate) mod removed_directories;
 pub(crate) mod replica_directories;
@@ -54,6 +55,7 @@ use crate::node::directories::{Directories, DirectoriesError, open_directories};
 use crate::node::dynamic_settings::DynamicSettings;
 use crate::node::failure::{Failures, NodeFailure};
 use crate::node::listeners::{ListenError, Listeners};
+use crate::node::old_nodes::OldNodes;
 use crate::node::safe_stop::SafeStop;
 use crate::outbound::controller_connections::ControllerConnections;
 use crate::outbound::dialer::Dialer;
@@ -102,6 +104,9 @@ pub enum NodeError {
     /// This node could not log in at others.
     #[error(transparent)]
     Login(#[from] SaslConfigError),
+    /// Other nodes run a release that is too old.
+    #[error(transparent)]
+    OldNodes(#[from] OldNodes),
     /// The controller did not start.
     #[error(transparent)]
     Controller(#[from] ControllerError),
@@ -304,6 +309,10 @@ impl Node {
 
         let metadata =
             MetadataSource::start(&context, metadata_id, controller_listeners, open_store).await?;
+        let stored = metadata.controller().image();
+        old_nodes::check_brokers(&context.dialer, config, &stored).await?;
+        drop(stored);
+
         tasks.spawn_on(
             failures.clone().watch(metadata.failed()),
             &environment.data_runtime,

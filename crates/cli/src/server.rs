@@ -131,6 +131,12 @@ pub(crate) fn run(options: &ServerOptions, started: Instant) -> anyhow::Result<E
             .flatten(),
     };
 
+    if let Some(cluster_id) = log_directories::cluster_id(&LiveDisk, &config) {
+        let network = Arc::new(TcpNetwork::new(&config, open_files_max, &environment));
+        let check = dohle_broker::check_releases(&environment, &config, network, &cluster_id);
+        control.block_on(check)?;
+    }
+
     empty_directories::format(&LiveDisk, &config, options.config.as_ref())?;
 
     let cluster_id =

@@ -113,7 +113,6 @@ pub(crate) fn add_acls(
         results: results.collect(),
         ..Default::default()
     };
-    readable_records::announce(context, &records);
 
     Decision { records, response }
 }

@@ -23,31 +23,23 @@ use dohle_protocol::records::metadata::MetadataRecord;
 use crate::decision::{Context, Decision};
 use crate::update_features::{QuorumKind, unregistered_voter, update_features};
 
-/// The level of [`REMOTE_STORAGE`] from which a broker obeys the note of a new bucket.
-const OBEYS_NOTE_FROM: i16 = 3;
-
 /// The record by which the registration of a broker notes whether the bucket is new. An older bucket is noted, too,
 /// because all brokers may start without it once.
 pub(crate) fn registration_record(
     image: &Image,
     request: &BrokerRegistrationRequest,
 ) -> Option<MetadataRecord> {
-    let bucket = request
+    let has_bucket = request
         .features
         .iter()
-        .find(|it| it.name == REMOTE_STORAGE.0);
-    let obeys_note = bucket.map(|it| it.max_supported_version >= OBEYS_NOTE_FROM);
+        .any(|it| it.name == REMOTE_STORAGE.0);
 
-    let is_new = match (image.is_bucket_new(), obeys_note) {
+    let is_new = match image.is_bucket_new() {
         _ if has_bucket_guards(image) => return None,
-        // Such a broker writes at once, and its upgrade must not raise the level.
-        (Some(true), Some(false)) => false,
-        (Some(_), _) => return None,
-        (None, _) if image.has_had_bucket() => false,
-        (None, Some(obeys_note)) => {
-            obeys_note && !image.topics().any(|it| is_tiered(image, &it.name))
-        }
-        (None, None) => return None,
+        Some(_) => return None,
+        None if image.has_had_bucket() => false,
+        None if has_bucket => !image.topics().any(|it| is_tiered(image, &it.name)),
+        None => return None,
     };
 
     Some(new_bucket_record(is_new))

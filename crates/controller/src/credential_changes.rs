@@ -76,7 +76,6 @@ pub(crate) fn alter_credentials(
         results: results.collect(),
         ..Default::default()
     };
-    readable_records::announce(context, &records);
 
     let deleted = deleted_users(context, &records);
     if !deleted.is_empty() {

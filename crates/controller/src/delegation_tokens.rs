@@ -120,7 +120,6 @@ impl DelegationTokens {
         response.hmac = hmac.into();
 
         let records = vec![token.into()];
-        readable_records::announce(context, &records);
         Decision { records, response }
     }
 

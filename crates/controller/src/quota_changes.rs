@@ -79,7 +79,6 @@ pub(crate) fn alter_quotas(
         records.clear();
     }
 
-    readable_records::announce(context, &records);
     Decision { records, response }
 }
 

@@ -1,4 +1,4 @@
-//! Whether all nodes enforce the rules for topics. Apache Kafka and earlier releases would store them, and ignore them.
+//! Whether all nodes enforce the rules for topics. Apache Kafka would store them, and ignore them.
 
 use std::collections::BTreeMap;
 
@@ -54,7 +54,7 @@ impl RuleEnforcement {
         Self { digests }
     }
 
-    /// The nodes that run Apache Kafka or an earlier release, or have never registered.
+    /// The nodes that run Apache Kafka, or have never registered.
     pub fn nodes_without_support(&self) -> impl Iterator<Item = i32> {
         self.digests
             .iter()

@@ -83,8 +83,8 @@ fn unready_broker(image: &Image) -> Option<String> {
     ))
 }
 
-/// Describes a controller that is not ready for tiered topics, with the remedy. A controller of an earlier release
-/// would note no deletions, and admit brokers of its own release.
+/// Describes a controller that is not ready for tiered topics, with the remedy. A controller of Apache Kafka would
+/// note no deletions, and admit Kafka's brokers.
 fn unready_controller(context: &Context<'_>) -> Option<String> {
     let registered = || {
         context
@@ -111,7 +111,7 @@ fn unready_controller(context: &Context<'_>) -> Option<String> {
     ))
 }
 
-/// Keeps a broker of an earlier release away from tiered topics. It would mistake their local part for the whole log.
+/// Keeps a broker of Apache Kafka away from tiered topics. It would mistake their local part for the whole log.
 ///
 /// # Errors
 /// UNSUPPORTED_VERSION, with the name of such a topic.
@@ -132,7 +132,7 @@ pub(crate) fn check_registration(
     };
 
     let message = format!(
-        "The broker's release cannot serve tiered topics, such as {}. Upgrade it.",
+        "Apache Kafka cannot serve Dohle's tiered topics, such as {}. Start the broker with Dohle.",
         topic.name
     );
     Err(ApiError::new(ErrorCode::UnsupportedVersion, message))

@@ -28,7 +28,7 @@ enum ReplicaLog {
     /// The replica's broker cannot read the log.
     Offline,
     Empty,
-    /// The replica's broker runs an earlier release, or has not reported in time.
+    /// The replica's broker runs Apache Kafka, or has not reported in time.
     Unknown,
     Records {
         last_epoch: i32,

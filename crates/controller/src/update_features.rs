@@ -70,7 +70,7 @@ pub(crate) fn update_features(
     for update in updates.into_values() {
         let current = current_level(context, quorum, &update.feature);
         let checked = check_way_back(context, update, current).and_then(|()| {
-            let record = check_update(update, current, &nodes(context, &update.feature, current))?;
+            let record = check_update(update, current, &nodes(context, &update.feature))?;
             check_voters_are_registered(context, update, current)?;
 
             if update.feature == KRAFT_VERSION && record.is_some() {
@@ -259,26 +259,15 @@ fn check_voters_are_identified(quorum: QuorumKind) -> Result<(), ApiError> {
 
 /// The registered nodes of the cluster, named as in Kafka's messages, with the levels of the feature that each
 /// supports.
-fn nodes(context: &Context<'_>, feature: &str, current: i16) -> Vec<(String, FeatureRange)> {
+fn nodes(context: &Context<'_>, feature: &str) -> Vec<(String, FeatureRange)> {
     let local = context.config.node_id.0;
     let own = features::SUPPORTED
         .iter()
         .find(|(name, _)| *name == feature)
         .map_or(OFF, |(_, range)| *range);
 
-    // Earlier releases can be part of a dynamic quorum, but do not list its feature.
-    let unlisted = if feature == KRAFT_VERSION {
-        FeatureRange {
-            min: 0,
-            max: current,
-        }
-    } else {
-        OFF
-    };
-
-    let range_in = |supported: &BTreeMap<String, FeatureRange>| {
-        supported.get(feature).copied().unwrap_or(unlisted)
-    };
+    let range_in =
+        |supported: &BTreeMap<String, FeatureRange>| supported.get(feature).copied().unwrap_or(OFF);
 
     let brokers = context
         .image

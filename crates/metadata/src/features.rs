@@ -128,8 +128,8 @@ pub const SUPPORTED: [(&str, FeatureRange); 8] = [
 pub const READABLE_RECORDS: (&str, FeatureRange) =
     ("dohle.readable.records", FeatureRange { min: 0, max: 2 });
 
-/// Marks the registration of a broker that has a bucket for tiered topics. From level 2 on, it writes its broker epoch
-/// there. From level 3 on, it writes nothing to a new bucket before the controller has decided about its guards.
+/// Marks the registration of a broker that has a bucket for tiered topics. Version 0.4.0 expects the highest
+/// level to be 3, and that need goes in 0.6.0.
 pub const REMOTE_STORAGE: (&str, FeatureRange) =
     ("dohle.remote.storage", FeatureRange { min: 0, max: 3 });
 

@@ -48,7 +48,9 @@ impl Image {
             .chain(self.records_after_topics())
     }
 
-    fn records_before_topics(&self) -> Vec<MetadataRecord> {
+    /// The first of [`Self::records`]: the feature levels, the nodes, and Dohle's own state.
+    #[must_use]
+    pub fn records_before_topics(&self) -> Vec<MetadataRecord> {
         let mut records: Vec<MetadataRecord> = Vec::new();
         let features = self.features();
         records.extend(features.map(|(name, feature_level)| {

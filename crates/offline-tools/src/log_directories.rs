@@ -49,6 +49,15 @@ pub(crate) fn owner(
     }
 }
 
+/// The id of the cluster that a node belongs to, or that it will format its log directories for. Changes nothing.
+#[must_use]
+pub fn cluster_id(disk: &dyn Disk, config: &ServerConfig) -> Option<String> {
+    let stored = LogDirectory::read_meta(disk, &config.metadata_log_dir).ok();
+    let founded = || config.id_of_founded_cluster().map(str::to_owned);
+
+    stored.map(|meta| meta.cluster_id).or_else(founded)
+}
+
 /// Returns whether the node has metadata. Changes nothing.
 ///
 /// # Errors

@@ -345,7 +345,7 @@ fn plan_rebuild(
     if !earlier.is_empty() {
         writeln!(
             out,
-            "  The brokers {earlier:?} ran an earlier release, which deletes what it truncates. Start them with this one."
+            "  The brokers {earlier:?} ran Apache Kafka, which deletes what it truncates. Start them with this release of Dohle."
         )?;
     }
 

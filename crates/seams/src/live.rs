@@ -75,15 +75,13 @@ impl Drop for LiveLock {
     }
 }
 
-/// Acquires both kinds of lock. Java, and therefore Apache Kafka, uses `fcntl` locks. Earlier releases of Dohle use
-/// `flock` only.
+/// Acquires an `fcntl` lock, which is the kind that Java, and therefore Apache Kafka, uses.
 fn lock_file(file: &fs::File) -> io::Result<()> {
     match rustix::fs::fcntl_lock(file, FlockOperation::NonBlockingLockExclusive) {
         // POSIX allows either error for a lock held by another process.
-        Err(rustix::io::Errno::ACCESS) => return Err(io::ErrorKind::WouldBlock.into()),
-        other => other?,
+        Err(rustix::io::Errno::ACCESS) => Err(io::ErrorKind::WouldBlock.into()),
+        other => Ok(other?),
     }
-    os::add_flock(file)
 }
 
 impl DiskFile for LiveFile {
@@ -524,17 +522,17 @@ mod tests {
     }
 
     #[test]
-    fn lock_is_of_both_kinds_and_survives_a_second_attempt() {
+    fn lock_is_of_the_kind_of_java_and_survives_a_second_attempt() {
         let path = std::env::temp_dir().join(format!("dohle-seams-lock-{}", std::process::id()));
         let lock = LiveDisk.lock(&path).unwrap();
-        assert_eq!(kinds_of_lock(&path), ["FLOCK", "POSIX"]);
+        assert_eq!(kinds_of_lock(&path), ["POSIX"]);
         assert_eq!(
             LiveDisk.lock(&path).unwrap_err().kind(),
             io::ErrorKind::WouldBlock
         );
         assert_eq!(
             kinds_of_lock(&path),
-            ["FLOCK", "POSIX"],
+            ["POSIX"],
             "the refused attempt releases nothing"
         );
         drop(lock);

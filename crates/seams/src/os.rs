@@ -32,11 +32,6 @@ pub fn is_portable() -> bool {
     cfg!(not(target_os = "linux")) || *IS_CHOSEN
 }
 
-/// Adds the `flock` that earlier releases look for to a file that has an `fcntl` lock.
-pub(crate) fn add_flock(file: &File) -> io::Result<()> {
-    of_this_system!(add_flock(file))
-}
-
 /// Reads what the page cache has, or fails with [`io::ErrorKind::WouldBlock`]. The fallback waits for the disk.
 #[inline]
 pub(crate) fn read_cached(file: &File, buffer: &mut [u8], position: u64) -> io::Result<usize> {

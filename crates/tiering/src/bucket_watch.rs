@@ -56,11 +56,7 @@ fn epoch_key(store: &Store, broker: BrokerId, epoch: BrokerEpoch) -> String {
 }
 
 fn writes_epoch(broker: &BrokerImage) -> bool {
-    broker.is_active()
-        && broker
-            .features
-            .get(REMOTE_STORAGE.0)
-            .is_some_and(|range| range.max >= 2)
+    broker.is_active() && broker.features.contains_key(REMOTE_STORAGE.0)
 }
 
 impl BucketWatch {

@@ -575,7 +575,7 @@ fn revocations(pair: &Pair) -> Result<()> {
     )?;
 
     ensure!(
-        run(source, &reverse, 0, "are read-only: orders")?.contains("Raised dohle.version to 3.")
+        run(source, &reverse, 0, "are read-only: orders")?.contains("Raised dohle.version to 2.")
     );
 
     change(copy, "--add", "carl")?;

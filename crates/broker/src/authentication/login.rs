@@ -185,7 +185,7 @@ impl Login {
             (_, _, Some(session)) if session.has_ended(now) => {
                 Reply::Close("the session has ended")
             }
-            // This includes requests between the steps of a re-authentication, which nodes of earlier releases send.
+            // This includes requests between the steps of a re-authentication.
             (_, _, Some(_)) => return Action::Serve,
             (
                 Input::ApiVersions {

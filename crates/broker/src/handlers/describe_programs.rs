@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
 use crate::authorization::api::{Api, Authorization};
-use crate::outbound::dialer::Destination;
+use crate::outbound::dialer::{Destination, controller_address};
 use crate::state::BrokerState;
 
 /// How long a controller may take to accept a connection and a login. `dohle status` waits for 5 s.
@@ -84,7 +84,8 @@ async fn examine(broker: &BrokerState, controller: &ControllerImage) -> Controll
         unreachable: Some(reason),
         ..registered.clone()
     };
-    let Some((host, port)) = address(broker, controller) else {
+    let Some((host, port)) = controller_address(broker.static_config.as_started(), controller)
+    else {
         return unreachable(
             "it has registered no address for this broker's controller listener".to_owned(),
         );
@@ -111,24 +112,4 @@ async fn examine(broker: &BrokerState, controller: &ControllerImage) -> Controll
         Ok(Err(error)) => unreachable(error.to_string()),
         Err(_) => unreachable(format!("{host}:{port} does not answer")),
     }
-}
-
-/// Finds the address of a controller. The one in `controller.quorum.voters` comes first, because a controller may
-/// register a host that only it can resolve.
-fn address<'a>(broker: &'a BrokerState, controller: &'a ControllerImage) -> Option<(&'a str, u16)> {
-    let configured = broker
-        .static_config
-        .static_voters
-        .iter()
-        .find(|(id, ..)| *id == controller.id);
-    if let Some((_, host, port)) = configured {
-        return Some((host.as_str(), *port));
-    }
-
-    let listener = broker.static_config.controller_listener_names.first()?;
-    let endpoint = controller
-        .endpoints
-        .iter()
-        .find(|it| it.name.eq_ignore_ascii_case(listener))?;
-    (!endpoint.host.is_empty()).then_some((endpoint.host.as_str(), endpoint.port))
 }

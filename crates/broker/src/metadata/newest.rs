@@ -316,11 +316,11 @@ impl MetadataFetcher {
             offset: point.offset,
             entry_epoch: point.epoch,
             decided_at_ms: point.decided_at_ms,
-            max_wait_ms: 0,
+            ..Default::default()
         };
 
         let answer = client.request(&request, Instant::now() + ANSWER_MAX).await;
-        // Controllers of earlier releases answer only while they are active.
+        // A controller that is not active denies the request with a redirection.
         if matches!(answer, Ok(_) | Err(CallError::Redirected(_))) {
             let is_served = answer
                 .as_ref()

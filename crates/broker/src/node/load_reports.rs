@@ -63,7 +63,7 @@ pub(crate) async fn report_load(broker: Weak<BrokerState>) {
 
         if is_unsupported && !std::mem::replace(&mut has_warned, true) {
             tracing::warn!(
-                "auto.balance.enable has no effect yet: the active controller is Apache Kafka's or of an earlier release"
+                "auto.balance.enable has no effect yet: the active controller is Apache Kafka's"
             );
         }
 

@@ -124,7 +124,7 @@ impl SafeStop {
     /// Does as much as a node can do alone.
     async fn until_partitions_are_safe(&self, log: &mut WaitLog) {
         tracing::warn!(
-            "the active controller cannot admit stops, because it is Apache Kafka's or of an earlier release. This node only waits \
+            "the active controller cannot admit stops, because it is Apache Kafka's. This node only waits \
              until its own metadata shows that its partitions keep min.insync.replicas: stop one node at a time"
         );
 

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use dohle_config::{SecurityProtocol, ServerConfig};
-use dohle_metadata::BrokerEndpoint;
+use dohle_metadata::{BrokerEndpoint, ControllerImage};
 use dohle_model::BrokerId;
 use dohle_network::{
     ByteStream, CallError, Client, ClientOptions, Connect, ConnectError, Connector, ExpectedNode,
@@ -40,6 +40,24 @@ impl fmt::Display for Destination {
             Self::Controller | Self::Replica(_) => "controller",
         })
     }
+}
+
+/// Finds the address of a controller. The one in `controller.quorum.voters` comes first, because a controller may
+/// register a host that only it can resolve.
+pub(crate) fn controller_address<'a>(
+    config: &'a ServerConfig,
+    controller: &'a ControllerImage,
+) -> Option<(&'a str, u16)> {
+    let mut voters = config.static_voters.iter();
+    if let Some((_, host, port)) = voters.find(|(id, ..)| *id == controller.id) {
+        return Some((host, *port));
+    }
+
+    let listener = config.controller_listener_names.first()?;
+    let mut endpoints = controller.endpoints.iter();
+    let endpoint = endpoints.find(|endpoint| endpoint.name.eq_ignore_ascii_case(listener))?;
+
+    (!endpoint.host.is_empty()).then_some((&endpoint.host, endpoint.port))
 }
 
 /// Connects to other nodes.
@@ -192,12 +210,10 @@ impl Dialer {
 
     /// Whether this node has the settings to [`identify`](Self::identify) the broker at an endpoint.
     pub(crate) fn can_identify(&self, endpoint: &BrokerEndpoint) -> bool {
-        let is_plain =
-            |it: &SecurityProtocol| it.code() == endpoint.security_protocol && !it.has_tls();
-        self.to_brokers.is_some() || SecurityProtocol::ALL.iter().any(is_plain)
+        self.to_brokers.is_some() || is_plain(endpoint)
     }
 
-    /// Returns an address of an endpoint that does not lead to another node than `broker`. That needs no login.
+    /// Connects to an address of an endpoint that does not lead to another node than `broker`, without a login.
     ///
     /// # Errors
     /// See [`dial`](Self::dial).
@@ -206,7 +222,7 @@ impl Dialer {
         broker: BrokerId,
         endpoint: &BrokerEndpoint,
         client_id: String,
-    ) -> io::Result<SocketAddr> {
+    ) -> io::Result<Client> {
         let expected_node = Some(ExpectedNode {
             cluster_id: self.cluster_id.to_string(),
             node_id: broker.0,
@@ -218,20 +234,16 @@ impl Dialer {
             expected_node,
         };
 
-        let tls_listener = self
-            .to_brokers
-            .as_ref()
-            .and_then(|security| security.tls_listener());
+        let tls_listener = match &self.to_brokers {
+            Some(security) => security.tls_listener(),
+            None if is_plain(endpoint) => None,
+            // The stores of a controller often serve for brokers, too.
+            None => self.to_controllers.tls_listener(),
+        };
 
-        Ok(self
-            .open(
-                (&endpoint.host, endpoint.port),
-                tls_listener,
-                &options,
-                &Handle::current(),
-            )
-            .await?
-            .peer_address())
+        let address = (endpoint.host.as_str(), endpoint.port);
+        self.open(address, tls_listener, &options, &Handle::current())
+            .await
     }
 
     async fn open(
@@ -303,4 +315,10 @@ impl Dialer {
             })
             .await
     }
+}
+
+/// Whether an endpoint takes connections without TLS.
+fn is_plain(endpoint: &BrokerEndpoint) -> bool {
+    let mut protocols = SecurityProtocol::ALL.iter();
+    protocols.any(|protocol| protocol.code() == endpoint.security_protocol && !protocol.has_tls())
 }

@@ -11,7 +11,7 @@ use futures_util::future::{join, join_all};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout_at};
 
-use crate::outbound::dialer::{Destination, Dialer};
+use crate::outbound::dialer::{Destination, Dialer, controller_address};
 use crate::process::inspection::Inspect;
 
 /// How long a controller may take to accept a login and to answer. A page of the console waits for it.
@@ -53,7 +53,7 @@ impl SecurityReporter {
 
     /// Returns `None` for a controller that is silent, or runs Apache Kafka or Dohle 0.4.0.
     async fn ask(&self, image: &Image, id: i32) -> Option<NodeSecurity> {
-        let (host, port) = self.address_of(image, id)?;
+        let (host, port) = controller_address(&self.config, image.controller(id)?)?;
         let deadline = Instant::now() + ANSWER_MAX;
         let client_id = format!("node-{}", self.config.node_id);
 
@@ -66,18 +66,5 @@ impl SecurityReporter {
         let request = DescribeNodeSecurityRequest::default();
         let response = client.request(&request, deadline).await.ok()?;
         response.nodes.into_iter().next()
-    }
-
-    /// The address that the operator has given this node for a controller, or else the one that it has registered.
-    fn address_of<'a>(&'a self, image: &'a Image, id: i32) -> Option<(&'a str, u16)> {
-        let mut voters = self.config.static_voters.iter();
-        if let Some((_, host, port)) = voters.find(|(voter, ..)| *voter == id) {
-            return Some((host, *port));
-        }
-
-        let listener = self.config.controller_listener_names.first()?;
-        let mut endpoints = image.controller(id)?.endpoints.iter();
-        let endpoint = endpoints.find(|endpoint| endpoint.name == *listener)?;
-        Some((&endpoint.host, endpoint.port))
     }
 }

@@ -148,7 +148,8 @@ impl ReachableBrokers {
                 .dialer
                 .identify(broker.id, endpoint, format!("controller-{}", self.own))
                 .await
-                .ok();
+                .ok()
+                .map(|client| client.peer_address());
         }
 
         self.dialer

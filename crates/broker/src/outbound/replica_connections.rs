@@ -16,14 +16,6 @@ use tokio::time::{Instant, timeout_at};
 use crate::outbound::connection_pool::ConnectionPool;
 use crate::outbound::dialer::{Destination, Dialer};
 
-/// The errors with which a controller may answer a message for another one.
-const MISROUTED: [ErrorCode; 4] = [
-    ErrorCode::InvalidVoterKey,
-    ErrorCode::InconsistentClusterId,
-    ErrorCode::InvalidRequest,
-    ErrorCode::ClusterAuthorizationFailed,
-];
-
 /// The messages exchanged with other replicas since the start.
 #[derive(Debug, Default)]
 pub(crate) struct ReplicaTraffic {
@@ -108,11 +100,8 @@ impl ReplicaLink for ReplicaConnections {
             let response: ConsensusResponse =
                 answer.decode().map_err(|error| unreachable(&error))?;
 
-            // A controller of an earlier release reveals only now that it is another one.
-            if MISROUTED
-                .iter()
-                .any(|error| error.code() == response.error_code)
-            {
+            // Another address of the name may lead to the disk that is the voter.
+            if response.error_code == ErrorCode::InvalidVoterKey.code() {
                 self.pool.on_refusal(&address, lane);
             }
 

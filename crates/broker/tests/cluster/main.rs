@@ -55,6 +55,7 @@ mod names;
 mod node_rights;
 mod objects;
 mod observer;
+mod old_nodes;
 mod open_transactions;
 mod out_of_sync_replicas;
 mod power_cuts;

@@ -771,6 +771,25 @@ impl Cluster {
         });
     }
 
+    /// Checks the releases of the other nodes, as the binary does before it starts a node. Returns the refusal.
+    pub(crate) fn check_releases(&mut self, id: u8) -> Option<String> {
+        let (time, seed) = (self.time, self.seed);
+        let config = self.config(id);
+        let disk = Arc::clone(self.disk(id));
+        let network = Arc::new(NodeNetwork {
+            network: Arc::clone(&self.network),
+            names: Arc::clone(&self.names),
+            node: id,
+            life: 0,
+        });
+
+        self.run(async move {
+            let environment = world_at(time, seed, disk);
+            let check = dohle_broker::check_releases(&environment, &config, network, CLUSTER_ID);
+            check.await.err().map(|error| error.to_string())
+        })
+    }
+
     /// Starts nodes and waits until all of them are running.
     pub(crate) fn start(&mut self, ids: &[u8]) {
         ids.iter().for_each(|id| self.begin(*id));

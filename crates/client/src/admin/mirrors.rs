@@ -91,16 +91,6 @@ pub enum CutOver {
     Stopping(Vec<String>, Vec<String>),
 }
 
-/// What a reversal may remove.
-#[derive(Clone, Copy, Debug)]
-pub struct ReversalOptions {
-    /// Whether partitions may be truncated. Without this, partitions with later records that the other cluster lacks
-    /// fail and keep them.
-    pub may_truncate: bool,
-    /// Whether the topics take the retention of the other cluster, and delete what that has deleted.
-    pub follows_retention: bool,
-}
-
 /// What a planned cut-over asks for.
 #[derive(Clone, Copy, Debug)]
 pub struct CutOverOptions<'a> {
@@ -114,7 +104,7 @@ pub struct CutOverOptions<'a> {
     pub kept_groups: &'a str,
     /// Patterns for the groups that get the offsets of the source instead.
     pub copied_groups: &'a str,
-    /// Whether the attempt has its usual result, but stops nothing. Release 0.2.0 answers with INVALID_REQUEST.
+    /// Whether the attempt has its usual result, but stops nothing.
     pub is_dry_run: bool,
 }
 
@@ -299,16 +289,14 @@ impl Admin {
     }
 
     /// Makes topics of this cluster follow the one that has mirrored them, and creates the mirror if it is missing.
+    /// With `follows_retention`, they take the retention of the other cluster, and delete what that has deleted.
     pub async fn reverse_mirror(
         &self,
         name: &str,
         source_cluster_id: &str,
         settings: &MirrorSettings,
         topics: &[ReversibleTopic],
-        ReversalOptions {
-            may_truncate,
-            follows_retention,
-        }: ReversalOptions,
+        follows_retention: bool,
     ) -> Result<Results<String, ()>, ClientError> {
         let topics = topics.iter().map(|topic| AlteredTopic {
             name: topic.name.clone(),
@@ -325,7 +313,6 @@ impl Admin {
         let creation = creation(name, MirrorOperation::Reverse, source_cluster_id, settings);
         self.alter_mirror(&AlterMirrorRequest {
             topics: Some(topics.collect()),
-            may_truncate,
             ..creation
         })
         .await

@@ -488,7 +488,7 @@ impl TieringFinding {
                  the object, and any limit on the number of its versions."
             }
             Self::Unguarded => {
-                "Once no node has to go back to 0.2.0, check remote.log.backup.topics, and run \
+                "Check remote.log.backup.topics, and run \
                  `dohle kafka-features upgrade --feature dohle.version=3`."
             }
             Self::SecretsInBucket(_) => {

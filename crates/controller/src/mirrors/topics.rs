@@ -242,7 +242,7 @@ pub(super) fn configure(
         return Err(invalid("The mirror excludes this setting."));
     }
 
-    // A coordinator of release 0.2.0 would shorten the retention of a reversed topic.
+    // An operator may have raised the retention of a reversed topic since the coordinator has compared it.
     let entry = context
         .image
         .topic(topic)

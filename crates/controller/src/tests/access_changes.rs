@@ -196,12 +196,6 @@ fn rules_wait_until_every_node_can_read_them() {
     };
 
     let refusal = |cluster: &mut Cluster| create(cluster, &[creation("a")]).remove(0);
-    assert!(
-        refusal(&mut cluster)
-            .1
-            .contains("controller 1 runs an earlier release")
-    );
-
     cluster
         .controller
         .register_controller(&registration(1, false));
@@ -237,8 +231,5 @@ fn rules_wait_until_every_node_can_read_them() {
     cluster.register(&old).unwrap();
 
     let (_, message) = refusal(&mut cluster);
-    assert!(
-        message.contains("broker 7 runs an earlier release"),
-        "{message}"
-    );
+    assert!(message.contains("broker 7 runs Apache Kafka"), "{message}");
 }

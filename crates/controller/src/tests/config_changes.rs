@@ -715,10 +715,7 @@ fn settings_of_kafka_4_4_wait_until_every_node_knows_them() {
     ] {
         let (code, message) = alter_one(&mut cluster, resource_type, "t", &[(setting, SET, value)]);
         assert!(
-            code == 40
-                && message
-                    .unwrap()
-                    .contains("broker 2 runs an earlier release"),
+            code == 40 && message.unwrap().contains("broker 2 runs Apache Kafka"),
             "{setting}"
         );
     }

@@ -117,7 +117,7 @@ fn every_controller_needs_this_release_and_no_way_back() {
         ),
         (
             2,
-            "controller 2 runs an earlier release",
+            "controller 2 runs Apache Kafka",
             &[(READABLE_RECORDS.0, 2), (WAY_BACK.0, 1)],
         ),
         (

@@ -77,7 +77,7 @@ impl Coordinator {
         request: &CutOverMirrorRequest,
         called_off: impl Future<Output = ()>,
     ) -> CutOverMirrorResponse {
-        // A negated timeout asks for a dry run. Release 0.2.0 refuses that, whereas it would ignore a field, and stop.
+        // A negated timeout asks for a dry run. A coordinator would ignore a field that it does not know, and stop.
         let is_dry_run = request.timeout_ms < 0;
         let timeout = Duration::from_millis(request.timeout_ms.unsigned_abs().into());
         let Ok(quiet_time) = u64::try_from(request.quiet_ms).map(Duration::from_millis) else {

@@ -13,7 +13,7 @@ pub const CLIENT_SOFTWARE_NAME: &str = "dohle";
 const EXPECTED_NODE_FROM: i16 = 5;
 
 /// The node that a connection is meant for. An address may have passed to another one (KIP-1242). The controllers of
-/// Apache Kafka and of earlier releases do not check it, nor do Kafka's brokers before 4.4 or on a listener with SASL.
+/// Apache Kafka do not check it, nor do Kafka's brokers before 4.4 or on a listener with SASL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExpectedNode {
     /// The id of the node's cluster.
@@ -125,18 +125,10 @@ pub(super) fn highest_common(
         .binary_search_by_key(&api_key.code(), |api| api.api_key);
     let Ok(index) = position else {
         return match api_key {
-            // Controllers and earlier releases serve these APIs of Dohle without advertising them. They grow by tagged
-            // fields.
-            ApiKey::FollowMetadata
-            | ApiKey::Consensus
-            | ApiKey::DescribeLag
-            | ApiKey::FetchLogState
-                if !is_kafkas_controller(peer) =>
-            {
+            // Dohle's controllers serve these without advertising them. They grow by tagged fields.
+            ApiKey::FollowMetadata | ApiKey::Consensus if !is_kafkas_controller(peer) => {
                 Ok(own.max)
             }
-            // The controllers of earlier releases serve these without advertising them.
-            ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => Ok(own.max),
             _ => Err(CallError::Unsupported(format!(
                 "The node does not support {name}"
             ))),
@@ -211,9 +203,9 @@ mod tests {
 
     /// Apache Kafka would close the connection, and log an error.
     #[test]
-    fn own_apis_of_tools_are_not_sent_to_a_broker_that_does_not_list_them() {
-        let own = (ApiKey::DescribeShareGroupHealth.code()..i16::MAX).map_while(ApiKey::from_code);
-        for key in own.filter(|key| *key != ApiKey::FetchLogState) {
+    fn own_apis_are_not_sent_to_a_broker_that_does_not_list_them() {
+        let own = (ApiKey::DescribeLag.code()..i16::MAX).map_while(ApiKey::from_code);
+        for key in own {
             let version = highest_common(
                 &ApiVersionsResponse::default(),
                 key,

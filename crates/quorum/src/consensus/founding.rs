@@ -317,8 +317,7 @@ impl ReplicaService {
         match response.error_code {
             _ if FoundingState::from_field(founding).has_metadata() => Answer::Metadata,
             0 if response.body == EMPTY => Answer::Empty(DirectoryId(response.directory_id)),
-            // An earlier release mistakes the question for a message to another replica.
-            code if code == 0 || code == ErrorCode::InvalidVoterKey.code() => Answer::Member,
+            0 => Answer::Member,
             code if code == ErrorCode::ClusterAuthorizationFailed.code() => Answer::Unknown(
                 "it refuses this node, whose principal must be in super.users".to_owned(),
             ),

@@ -94,6 +94,10 @@ impl MetadataFeed {
             };
         }
 
+        if request.wants_only_nodes {
+            return self.nodes();
+        }
+
         let known = MetadataProvenance {
             offset: request.offset,
             epoch: request.entry_epoch,
@@ -177,6 +181,17 @@ impl MetadataFeed {
                 known.offset
             )
         })
+    }
+
+    /// A snapshot without topics, from which a starting node learns the releases of the others.
+    fn nodes(&self) -> FollowMetadataResponse {
+        let (image, end) = self.publications.image_with_point();
+        let snapshot = (!image.is_empty()).then(|| EncodedSnapshot {
+            offset: image.metadata_offset(),
+            records: codec::encode_records(image.records_before_topics()),
+        });
+
+        self.response(end, snapshot, Vec::new())
     }
 
     /// The response to another controller, which may well be ahead of this one.

@@ -408,7 +408,7 @@ impl FollowerTask {
             max_wait_ms,
             entry_epoch: last.epoch,
             decided_at_ms: last.decided_at_ms,
-            controller_id: -1,
+            ..Default::default()
         };
 
         ControllerCall::new(request, None)

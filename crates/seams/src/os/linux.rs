@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::os::unix::fs::FileExt;
 
-use rustix::fs::{Advice, FallocateFlags, FlockOperation, OFlags};
+use rustix::fs::{Advice, FallocateFlags, OFlags};
 use rustix::io::{Errno, ReadWriteFlags, retry_on_intr};
 use rustix::net::{SendAncillaryBuffer, SendFlags};
 use rustix::process::Signal;
@@ -26,15 +26,6 @@ const SYNC_FILE_RANGE_WAIT_AFTER: c_uint = 4;
 #[expect(unsafe_code, reason = "calls the C library")]
 unsafe extern "C" {
     safe fn sync_file_range(file: c_int, position: i64, size_bytes: i64, flags: c_uint) -> c_int;
-}
-
-pub(super) fn add_flock(file: &File) -> io::Result<()> {
-    // NFS clients implement `flock` with the other kind of lock, which would conflict with the one that the file has.
-    if rustix::fs::fstatfs(file)?.f_type != rustix::fs::NFS_SUPER_MAGIC {
-        rustix::fs::flock(file, FlockOperation::NonBlockingLockExclusive)?;
-    }
-
-    Ok(())
 }
 
 #[inline]

@@ -14,11 +14,6 @@ use std::sync::atomic::{AtomicI32, Ordering};
 
 use rustix::io::Errno;
 
-/// On the BSDs and macOS, the two kinds of lock conflict. No release with `flock` alone has run there.
-pub(super) fn add_flock(_: &File) -> io::Result<()> {
-    Ok(())
-}
-
 pub(super) fn read_cached(file: &File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
     file.read_at(buffer, position)
 }

@@ -57,7 +57,6 @@ Examples:
 const REVERSE_HELP: &str = "\
 Run it against the former source. Both clusters must be Dohle, and the topics must be stopped in the other one.
 The topics keep their older records and their retention. The command first prints what they would give up.
-Keeping the retention raises dohle.version to 3, which cannot be undone.
 
 Example:
   dohle mirror reverse --bootstrap-server old-1:9092 --mirror back --source new-1:9092";

@@ -10,12 +10,11 @@ use std::time::Duration;
 
 use dohle_client::Admin;
 use dohle_client::admin::mirrors::{
-    CheckPurpose, MirrorFailureCause, MirroredPartition, PartitionFailure, ReversalOptions,
-    ReversiblePartition, ReversibleTopic,
+    CheckPurpose, MirrorFailureCause, MirroredPartition, PartitionFailure, ReversiblePartition,
+    ReversibleTopic,
 };
 use dohle_client::admin::{Execution, OffsetSpec, Offsets, counted};
-use dohle_metadata::features::{BUCKET_GUARDS_FROM, DOHLE_VERSION, MIRRORS_FROM};
-use dohle_metadata::mirrors::RETENTION_LIMITS;
+use dohle_metadata::features::MIRRORS_FROM;
 use dohle_protocol::mirrors::UNKNOWN_OFFSET;
 
 use super::creation::{pass_check, raise_version};
@@ -194,15 +193,9 @@ pub(super) async fn reverse(admin: &Admin, options: &ReverseOptions) -> Ended {
     }
 
     let plan = make_plan(admin, topics, *follow_retention).await?;
-    let is_unplanned = topics.iter().any(|topic| topic.partitions.is_empty())
-        || has_earlier_brokers(admin).await?;
-    let has_loss = show_plan(admin, &plan, topics).await? || *follow_retention || is_unplanned;
+    let has_loss = show_plan(admin, &plan, topics).await? || *follow_retention;
 
-    if is_unplanned {
-        say(
-            "Some brokers run an earlier release, and keep to no plan. They delete all that the other cluster lacks.",
-        )?;
-    } else if *follow_retention {
+    if *follow_retention {
         say(
             "The topics take the retention of the other cluster, and will delete whatever that deletes.",
         )?;
@@ -239,23 +232,10 @@ pub(super) async fn reverse(admin: &Admin, options: &ReverseOptions) -> Ended {
         )));
     }
 
-    let config = settings::validate(&settings)?;
-    // After a rollback, release 0.2.0 would copy the limits of the other cluster, and delete the older records.
-    let prevents_rollback = !is_unplanned
-        && !follow_retention
-        && topics.iter().any(|topic| !topic.is_repartition_topic)
-        && RETENTION_LIMITS
-            .iter()
-            .any(|name| config.copies_topic_config(name));
-
-    let level = if prevents_rollback {
-        BUCKET_GUARDS_FROM
-    } else {
-        MIRRORS_FROM
-    };
+    settings::validate(&settings)?;
 
     if *dry_run || (has_loss && !yes) {
-        raise_version(admin, level, Execution::ValidateOnly).await?;
+        raise_version(admin, MIRRORS_FROM, Execution::ValidateOnly).await?;
     }
 
     if *dry_run {
@@ -275,21 +255,17 @@ pub(super) async fn reverse(admin: &Admin, options: &ReverseOptions) -> Ended {
         return Err(Failure::text(UNCONFIRMED));
     }
 
-    raise_version(admin, level, Execution::Apply).await?;
+    raise_version(admin, MIRRORS_FROM, Execution::Apply).await?;
 
-    let reversal = ReversalOptions {
-        may_truncate: *yes && is_unplanned,
-        follows_retention: *follow_retention,
-    };
     let results = admin
-        .reverse_mirror(name, &source_id, &settings, topics, reversal)
+        .reverse_mirror(name, &source_id, &settings, topics, *follow_retention)
         .await?;
     let status = report(
         &results,
         &format!("These topics now belong to the mirror {name}, and are read-only"),
     )?;
 
-    if *yes && !is_unplanned {
+    if *yes {
         let reversed = plan
             .into_iter()
             .filter(|((topic, _), _)| results.get(topic).is_some_and(Result::is_ok));
@@ -332,22 +308,6 @@ async fn make_plan(
     }
 
     Ok(plan)
-}
-
-/// Whether a broker's release keeps to no plan. Newer releases support a later `dohle.version` than that of
-/// mirrors.
-async fn has_earlier_brokers(admin: &Admin) -> Result<bool, Failure> {
-    for node in admin.describe_cluster().await?.nodes {
-        let features = admin.describe_features(Some(node.id)).await?.features;
-        if features
-            .get(DOHLE_VERSION)
-            .is_some_and(|levels| levels.max < BUCKET_GUARDS_FROM)
-        {
-            return Ok(true);
-        }
-    }
-
-    Ok(false)
 }
 
 /// Prints the plan, and returns whether it names a loss.

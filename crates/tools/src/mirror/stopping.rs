@@ -10,7 +10,6 @@ use dohle_client::admin::counted;
 use dohle_client::admin::mirrors::{
     CutOver, CutOverOptions, MirrorDescription, MirrorOperation, MirrorState, MirroredTopic,
 };
-use dohle_protocol::ErrorCode;
 use tokio::time::Instant;
 
 use super::creation::advise;
@@ -232,13 +231,6 @@ async fn cut_over(
                     result = "An attempt without an answer may have begun the stop: see `dohle mirror describe`.";
                 }
                 vec![error.message()]
-            }
-            Err(Failure::Client(error))
-                if options.dry_run && error.code() == Some(ErrorCode::InvalidRequest) =>
-            {
-                return Err(Failure::text(
-                    "The mirror's coordinator runs an earlier release, which has no dry runs.",
-                ));
             }
             Err(failure) => return Err(failure),
         };

@@ -238,7 +238,7 @@ impl LogOffsets {
         } = answer;
 
         let next_record = |(index, offset): (usize, i64)| {
-            // Apache Kafka and earlier releases do not look for the next record.
+            // Apache Kafka does not look for the next record.
             let next = answer
                 .next_offsets
                 .get(index)

@@ -1,10 +1,10 @@
-//! Makes a cluster whose bucket has no guards, as after an upgrade from an earlier release.
+//! Makes a cluster whose bucket has no guards, like one that got its bucket below `dohle.version` 3.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use dohle_metadata::FeatureRange;
-use dohle_metadata::features::{READABLE_RECORDS, REMOTE_STORAGE, SUPPORTED};
+use dohle_metadata::features::{BUCKET_GUARDS_FROM, DOHLE_VERSION, READABLE_RECORDS, SUPPORTED};
 use dohle_protocol::ApiKey;
 use dohle_protocol::messages::broker_registration_request::{Feature, Listener};
 use dohle_protocol::messages::{
@@ -19,15 +19,23 @@ use crate::world::{address_of, controller_address};
 const EARLIER_BROKER: u8 = 99;
 
 impl Site<'_> {
-    /// Lets a broker of release 0.3.0 come and go, and then ends an outage that the bucket has had from the start.
+    /// Ends an outage that the bucket has had from the start, while a broker without that level is registered.
     pub(crate) async fn begin_unguarded(&self) {
         let feature = |(name, range): (&str, FeatureRange)| Feature {
             name: name.to_owned(),
             min_supported_version: range.min,
             max_supported_version: range.max,
         };
-        let bucket = (REMOTE_STORAGE.0, FeatureRange { min: 0, max: 2 });
-        let features = SUPPORTED.into_iter().chain([READABLE_RECORDS, bucket]);
+        let below_guards = |(name, mut range): (&'static str, FeatureRange)| {
+            if name == DOHLE_VERSION {
+                range.max = BUCKET_GUARDS_FROM - 1;
+            }
+            (name, range)
+        };
+        let features = SUPPORTED
+            .into_iter()
+            .map(below_guards)
+            .chain([READABLE_RECORDS]);
         let listener = Listener {
             name: "PLAINTEXT".to_owned(),
             host: address_of(EARLIER_BROKER).to_string(),
@@ -57,6 +65,7 @@ impl Site<'_> {
         })
         .await;
 
+        self.objects().bucket.set_outage(false);
         for node in self.nodes() {
             wait_for(
                 async || self.bucket_status(node, None).await,
@@ -70,7 +79,5 @@ impl Site<'_> {
             .call_any(0, &UnregisterBrokerRequest { broker_id })
             .await;
         assert_eq!(response.error_code, 0);
-
-        self.objects().bucket.set_outage(false);
     }
 }
