@@ -1,179 +1,178 @@
-//! Opens the segments of a log, one after the other.
+//! Gives each segment of a log its [`Fate`], and carries that out.
+//!
+//! The segments take turns, oldest first, because the fate of one depends on where the one before it has ended.
 
 use std::io;
 use std::sync::Arc;
 
 use dohle_model::Offset;
+use dohle_seams::OpenMode;
 
 use super::LogLoader;
 use crate::damage::check::report_corrupt;
 use crate::gaps::GapAfterSegment;
-use crate::segment::index::SegmentIndex;
+use crate::recovery::fate::{EndEvidence, Ending, Fate, SegmentEvidence};
 use crate::segment::{RecoveryResult, Segment};
 use crate::set_aside::damaged_tails;
 
 impl LogLoader<'_> {
-    /// Opens or recovers all segments, and prepares the last one for appends. There may be none.
+    /// Puts an empty segment in the place of each missing one, so that a repair has a segment to fill.
+    pub(super) fn replace_missing_segments(&mut self) -> io::Result<()> {
+        for base in self.survey.missing_segments() {
+            let path = self.folder.file(*base, "log");
+            self.folder.disk.open(&path, OpenMode::CreateNew)?;
+            self.needs_folder_sync = true;
+        }
+
+        Ok(())
+    }
+
+    pub(super) fn remove_orphaned_indexes(&mut self) -> io::Result<()> {
+        for name in self.survey.orphaned_indexes() {
+            self.folder.remove_if_there(&self.folder.path.join(name))?;
+            self.needs_folder_sync = true;
+        }
+
+        Ok(())
+    }
+
+    /// Returns the segments that stay in the log, the last one ready for appends. There may be none.
     pub(super) fn open_segments(&mut self) -> io::Result<Vec<Arc<Segment>>> {
         let bases = self.folder.offsets_of("log")?;
         // Reserve space for the first segment of a new log, but no more: there may be very many logs.
         let mut segments: Vec<Arc<Segment>> = Vec::with_capacity(bases.len().max(1));
-        let mut cut = false;
+        let mut has_ended = false;
+
         for (at, base) in bases.iter().copied().enumerate() {
             let next_base = bases.get(at + 1).copied();
+            let previous = segments.last();
 
-            let overlaps = |before: &Arc<Segment>| base < before.next_offset();
-            if cut || segments.last().is_some_and(overlaps) {
-                tracing::warn!(
-                    topic_partition = %self.options.topic_partition,
-                    segment = base.0,
-                    "removed a segment that does not continue the previous one"
-                );
-
-                if let Some(tail) = damaged_tails::rename_segment(self.folder, base)? {
-                    tail.report(&self.options.topic_partition);
-                }
-
-                self.remove_segment(base)?;
-                continue;
-            }
-
-            // A flush includes the indexes of sealed segments, but not those of the active one. If the recovery point
-            // is inside the next segment, and not just at its base, the flush took place after this segment was sealed.
-            let trusted = self.options.clean_shutdown
-                || next_base.is_some_and(|next| next < self.recovery_point());
-            let opened = if trusted {
-                self.open_trusted(base, next_base)?
+            let mut evidence = SegmentEvidence {
+                is_beyond_end: has_ended,
+                overlaps_previous: previous.is_some_and(|previous| base < previous.next_offset()),
+                was_synced: self.survey.was_synced(next_base),
+                has_matching_files: false,
+            };
+            let opened = if Fate::depends_on_files(evidence) {
+                self.survey.open_if_matching(base, next_base)?
             } else {
                 None
             };
+            evidence.has_matching_files = opened.is_some();
 
-            if let Some(segment) = opened
-                && !self.contradicts_checkpoint(&segment, next_base.is_none())
-            {
-                segments.push(Arc::new(segment));
-                continue;
-            }
+            match Fate::of(evidence) {
+                Fate::Trust => {
+                    let segment = opened.expect("only matching files are trusted");
+                    if next_base.is_some() {
+                        segment.set_durable();
+                    }
 
-            let base = self.rename_if_overflowed(base, next_base)?;
-            if let Some(before) = segments.last() {
-                before.set_next_offset(base);
-            }
-
-            let indexed_end = if next_base.is_some() {
-                self.indexed_end(base)?
-            } else {
-                None
-            };
-
-            let (segment, recovered) = self.recover(base, next_base, trusted)?;
-            let RecoveryResult {
-                cut_bytes,
-                has_gaps,
-                ..
-            } = recovered;
-
-            let end = segment.next_offset();
-            // Damage to data that was once durable does not affect later segments.
-            let next_after_gap =
-                next_base.filter(|next| !trusted && end.max(self.durable_end()) < *next);
-            cut = next_after_gap.is_some_and(|next_base_offset| {
-                let gap = GapAfterSegment {
-                    base_offset: base,
-                    end,
-                    next_base_offset,
-                    indexed_end,
-                    has_gaps,
-                };
-
-                cut_bytes > 0 || !gap.is_legitimate(self.options.cleaned_end)
-            });
-
-            if !cut && let Some(next_base) = next_base {
-                let is_shorter = self
-                    .synced(base)
-                    .is_some_and(|synced| segment.size_bytes() < synced.size_bytes);
-                if is_shorter || cut_bytes > 0 || self.emptied.contains(&base) {
-                    self.note_shortened(&segment, end, next_base);
+                    segments.push(Arc::new(segment));
                 }
+                fate @ (Fate::Scan | Fate::Mend) => {
+                    let base = self.rename_if_overflowed(base, next_base)?;
+                    if let Some(previous) = previous {
+                        previous.set_next_offset(base);
+                    }
 
-                segment.set_next_offset(next_base);
-                segment.seal()?;
+                    let (segment, ending) = self.recover_and_seal(base, next_base, fate)?;
+                    has_ended = ending == Some(Ending::EndOfLog);
+                    segments.push(Arc::new(segment));
+                }
+                Fate::SetAside => {
+                    tracing::warn!(
+                        topic_partition = %self.options.topic_partition,
+                        segment = base.0,
+                        "removed a segment that does not continue the previous one"
+                    );
+
+                    self.set_aside(base)?;
+                }
             }
-
-            segments.push(Arc::new(segment));
         }
 
-        if bases.len() > segments.len()
-            && !cut
+        // The active segment may have been set aside. A segment that has ended the log has replaced it already.
+        if segments.len() < bases.len()
+            && !has_ended
             && let Some(last) = segments.pop()
         {
-            // The active segment was removed. This one replaces it.
-            let index_bytes = self.options.index_bytes();
-            segments.push(match last.unseal(index_bytes)? {
-                Some(()) => last,
-                None => Arc::new(self.recover(last.base_offset(), None, true)?.0),
-            });
+            segments.push(self.make_active(last)?);
         }
 
         Ok(segments)
     }
 
-    /// Reads [`GapAfterSegment::indexed_end`], before a recovery replaces the index.
-    fn indexed_end(&self, base: Offset) -> io::Result<Option<Offset>> {
-        let index = SegmentIndex::open_sealed(self.folder, base, u64::MAX)?;
-        Ok(index
-            .and_then(|index| index.last_time())
-            .map(|(_, relative)| base.plus(i64::from(relative) + 1)))
-    }
-
-    fn open_trusted(&self, base: Offset, next_base: Option<Offset>) -> io::Result<Option<Segment>> {
-        if self.emptied.contains(&base) {
-            return Ok(None);
+    /// Removes a segment from the log, and keeps its batches in a file that nothing reads.
+    pub(super) fn set_aside(&mut self, base: Offset) -> io::Result<()> {
+        if let Some(tail) = damaged_tails::rename_segment(self.folder, base)? {
+            tail.report(&self.options.topic_partition);
         }
 
-        let has_aborted = self.with_aborted.contains(&base);
-        let opened = Segment::open_sealed(
-            self.folder,
-            base,
-            next_base,
-            has_aborted,
-            self.options.now_ms,
-        )?;
+        self.remove_segment(base)
+    }
 
-        let Some(segment) = opened else {
-            return Ok(None);
+    fn make_active(&mut self, segment: Arc<Segment>) -> io::Result<Arc<Segment>> {
+        if segment.unseal(self.options.index_bytes())?.is_some() {
+            return Ok(segment);
+        }
+
+        let (mended, _) = self.recover(segment.base_offset(), None, Fate::Mend)?;
+        Ok(Arc::new(mended))
+    }
+
+    /// Scans or mends a segment, and seals it if the log continues after it. The last segment has no [`Ending`].
+    fn recover_and_seal(
+        &mut self,
+        base: Offset,
+        next_base: Option<Offset>,
+        fate: Fate,
+    ) -> io::Result<(Segment, Option<Ending>)> {
+        let Some(next_base) = next_base else {
+            let (segment, _) = self.recover(base, None, fate)?;
+            return Ok((segment, None));
         };
 
-        if next_base.is_some() {
-            segment.set_durable();
-            return Ok(Some(segment));
+        let indexed_end = self.survey.indexed_end(base)?;
+        let (segment, recovered) = self.recover(base, Some(next_base), fate)?;
+
+        let gap = GapAfterSegment {
+            base_offset: base,
+            end: segment.next_offset(),
+            next_base_offset: next_base,
+            indexed_end,
+            has_gaps: recovered.has_gaps,
+        };
+        let ending = Ending::of(EndEvidence {
+            has_gap: gap.end < next_base,
+            was_durable: fate == Fate::Mend || next_base <= self.survey.durable_end(),
+            was_truncated: recovered.cut_bytes > 0,
+            has_shrunk: self.survey.has_shrunk(&segment),
+            is_gap_legitimate: gap.is_legitimate(self.options.cleaned_end),
+        });
+
+        match ending {
+            Ending::EndOfLog => return Ok((segment, Some(ending))),
+            Ending::Hole => self.note_hole(&segment, next_base),
+            Ending::Continues => {}
         }
 
-        // No check compares the indexes of the active segment. A clean shutdown has made the largest timestamp the last
-        // entry, and one that damage has raised would keep the segment for ever.
-        let last_entry = segment.max_timestamp();
-        let is_usable = segment.unseal(self.options.index_bytes())?.is_some()
-            && segment.max_timestamp() == last_entry
-            && segment.matches_time_entry(last_entry)?;
-        Ok(is_usable.then_some(segment))
+        segment.set_next_offset(next_base);
+        segment.seal()?;
+        Ok((segment, Some(ending)))
     }
 
-    /// Returns the unsealed segment, and what was found in it.
+    /// Scans or mends a segment. Returns it unsealed, and what was found in it.
     fn recover(
         &mut self,
         base: Offset,
         next_base: Option<Offset>,
-        trusted: bool,
+        fate: Fate,
     ) -> io::Result<(Segment, RecoveryResult)> {
-        if trusted {
-            self.repaired.insert(base);
-        }
-
-        let trusted_below = if trusted {
+        let trusted_below = if fate == Fate::Mend {
+            self.mended.insert(base);
             Offset(i64::MAX)
         } else {
-            self.durable_end()
+            self.survey.durable_end()
         };
 
         let size_bytes = self
@@ -182,6 +181,7 @@ impl LogLoader<'_> {
             .facts(&self.folder.file(base, "log"))?
             .map(|facts| facts.size_bytes);
         let unchanged = self
+            .survey
             .synced(base)
             .filter(|synced| Some(synced.size_bytes) == size_bytes);
         let end = next_base
