@@ -12,7 +12,7 @@ use dohle_protocol::record_batch::BatchHeader;
 use super::checks::{
     BatchObstacle, Failure, begins_with_corrupt_batch, inspect_batches, is_same_batch,
 };
-use super::gaps::{GapFacts, GapRule, first_refused_gap};
+use super::gaps::{GapFacts, GapRule, first_refused_gap, looks_compacted};
 
 /// A batch that arrives damaged this many times in a row is damaged at the source, and not on its way.
 pub(super) const DAMAGED_ATTEMPTS: u32 = 4;
@@ -103,6 +103,8 @@ pub(super) enum Step {
         /// Whether a damaged batch comes next. Kafka would pass over one whose offset is too low, unless the next fetch
         /// begins with the last batch of the log.
         precedes_damage: bool,
+        /// Whether compaction has made the gaps of the response, which then also explains those of the next ones.
+        shows_compaction: bool,
     },
     /// The source has another batch at the offsets that this one claims.
     Misplaced(RawHeader),
@@ -118,12 +120,8 @@ pub(super) enum Step {
     Fail(Failure),
 }
 
-/// Decides about a response. `gap_facts` gets the acceptable batches, and is only called if these have a gap.
-pub(super) fn decide(
-    log: &MirrorLog,
-    response: Response<'_>,
-    gap_facts: impl FnOnce(&[u8]) -> GapFacts,
-) -> Step {
+/// Decides about a response. `gap_facts` are those from before it.
+pub(super) fn decide(log: &MirrorLog, response: Response<'_>, gap_facts: GapFacts) -> Step {
     let records = response.records;
 
     let known_bytes = match log.expectation {
@@ -180,7 +178,7 @@ fn judge_new_records(
     log: &MirrorLog,
     response: Response<'_>,
     known_bytes: usize,
-    gap_facts: impl FnOnce(&[u8]) -> GapFacts,
+    gap_facts: GapFacts,
 ) -> Step {
     let records = &response.records[known_bytes..];
     let overlaps = batch_headers(records)
@@ -211,8 +209,15 @@ fn judge_new_records(
     }
 
     let batches = &records[..confirmed_bytes];
-    let size_bytes = if has_gap(batches, log.end) {
-        match bytes_before_gap(log, batches, gap_facts(&records[..accepted.size_bytes])) {
+    let has_gap = has_gap(batches, log.end);
+    let shows_compaction = has_gap && looks_compacted(&records[..accepted.size_bytes], log.end);
+    let gap_facts = GapFacts {
+        is_compacted: gap_facts.is_compacted || shows_compaction,
+        ..gap_facts
+    };
+
+    let size_bytes = if has_gap {
+        match bytes_before_gap(log, batches, gap_facts) {
             Ok(size_bytes) => size_bytes,
             Err(step) => return step,
         }
@@ -224,6 +229,7 @@ fn judge_new_records(
         bytes: known_bytes..known_bytes + size_bytes,
         precedes_damage: size_bytes == accepted.size_bytes
             && accepted.obstacle == Some(BatchObstacle::Malformed),
+        shows_compaction,
     }
 }
 

@@ -79,7 +79,7 @@ impl LanePartition {
                 errors: self.errors,
                 misplaced: self.misplaced,
             };
-            let gap_facts = |batches: &[u8]| led.gap_facts(shared, &image, topic, log.end, batches);
+            let gap_facts = led.gap_facts(shared, &image, topic, log.end);
 
             cursor.expectation = match decide(&log, response, gap_facts) {
                 Step::Wait => return Ok(()),
@@ -97,9 +97,13 @@ impl LanePartition {
                 Step::Append {
                     bytes,
                     precedes_damage,
+                    shows_compaction,
                 } => {
                     if log.is_empty {
                         led.progress.lock().empty_at = Some(sent_at);
+                    }
+                    if shows_compaction {
+                        led.progress.lock().has_seen_compaction = true;
                     }
 
                     let batches = records.slice(bytes);

@@ -6,7 +6,7 @@ use dohle_metadata::Image;
 use dohle_metadata::mirrors::MirrorTopic;
 use dohle_model::Offset;
 
-use crate::copying::gaps::{GapFacts, gaps, looks_compacted};
+use crate::copying::gaps::{GapFacts, gaps};
 use crate::copying::{LedPartition, Shared};
 
 /// The most gaps that a leader logs in its epoch. A topic that was once compacted may have millions.
@@ -19,14 +19,13 @@ impl LedPartition {
         policy.compact || !policy.delete
     }
 
-    /// The facts about the gaps of `batches`, which follow a log that ends at `end`.
+    /// What would explain a gap in the next response, for a log that ends at `end`.
     pub(super) fn gap_facts(
         &self,
         shared: &Shared,
         image: &Image,
         topic: &MirrorTopic,
         end: Offset,
-        batches: &[u8],
     ) -> GapFacts {
         let name = &self.partition.topic_partition().topic;
         let config = self.partition.config();
@@ -35,9 +34,7 @@ impl LedPartition {
         let was_cleaned = reader.cleaned_end() > reader.local_log_start_offset();
         let has_open_transaction = reader.last_stable_offset(end) < end;
 
-        let mut progress = self.progress.lock();
-        progress.has_seen_compaction |= looks_compacted(batches, end);
-
+        let progress = self.progress.lock();
         let time =
             |milliseconds: i64| Duration::from_millis(u64::try_from(milliseconds).unwrap_or(0));
         let stored_age = time(

@@ -39,7 +39,7 @@ fn step(log: MirrorLog, records: &[u8], facts: GapFacts) -> Step {
         source_epoch: LeaderEpoch(1),
         size_bytes_max: 1000,
     };
-    decide(&log, response, |_| facts)
+    decide(&log, response, facts)
 }
 
 fn expecting(expectation: Expectation, records: &[u8]) -> Step {
@@ -56,6 +56,7 @@ fn append(numbers: Range<usize>) -> Step {
     Step::Append {
         bytes: numbers.start * size_bytes..numbers.end * size_bytes,
         precedes_damage: false,
+        shows_compaction: false,
     }
 }
 
@@ -173,7 +174,7 @@ fn epoch_that_the_source_has_not_reached_is_neither_copied_nor_given_to_the_skip
 
 #[test]
 fn gap_is_taken_if_it_is_waived_explained_or_part_of_history() {
-    let records = batches(&[14, 16, 20, 22]);
+    let records = batches(&[14, 16, 18, 20]);
 
     for bits in 0..32 {
         let [
@@ -206,6 +207,23 @@ fn gap_is_taken_if_it_is_waived_explained_or_part_of_history() {
             assert_eq!(failure(decided), (Damaged, recovery_offset), "{facts:?}");
         }
     }
+}
+
+#[test]
+fn response_with_two_gaps_shows_compaction_and_so_explains_them() {
+    let records = batches(&[14, 16, 20, 22]);
+    let expected = Step::Append {
+        bytes: 0..records.len(),
+        precedes_damage: false,
+        shows_compaction: true,
+    };
+    assert_eq!(step(LOG, &records, GapFacts::default()), expected);
+
+    let late = GapFacts {
+        may_have_missed_deletes: true,
+        ..GapFacts::default()
+    };
+    assert_eq!(failure(step(LOG, &records, late)), (Compacted, 0));
 }
 
 #[test]
