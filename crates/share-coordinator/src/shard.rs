@@ -11,7 +11,7 @@ use dohle_coordinator_runtime::{
 };
 use dohle_model::{LeaderEpoch, PartitionIndex, TopicId};
 use dohle_protocol::Writer;
-use dohle_protocol::mirrors::Truncations;
+use dohle_protocol::mirrors::{Truncation, Truncations};
 
 use crate::records::{RecordValue, ShareRecord, ShareUpdate};
 use crate::state::{self, StoredState};
@@ -292,29 +292,36 @@ impl ShareShard {
     fn follow_truncations(
         &mut self,
         truncations: &Truncations,
+        concerns: fn(&StoredState, &Truncation) -> bool,
         now: Now,
         effects: &mut Effects<Self>,
     ) {
         for (key, state) in self.states.iter().take_while(|_| !truncations.is_empty()) {
-            let truncations = truncations.get(&(key.topic_id(), key.partition()));
-            if let Some(mut snapshot) =
-                truncations.and_then(|it| state.truncated_snapshot(it, now.wall_ms))
-            {
-                // This fences a leader that has yet to learn of the truncation, and would write its start offset back.
-                snapshot.leader_epoch = self
-                    .leader_epoch(key)
-                    .unwrap_or_default()
-                    .max(snapshot.leader_epoch);
-                self.unapplied.insert(key.clone());
-                effects.allow_split();
+            let of_partition = truncations.get(&(key.topic_id(), key.partition()));
+            let due: Vec<_> = of_partition
+                .into_iter()
+                .flatten()
+                .filter(|truncation| concerns(state, truncation))
+                .copied()
+                .collect();
+            let Some(snapshot) = state.truncated_snapshot(&due, now.wall_ms) else {
+                continue;
+            };
 
-                effects.append(ShareRecord {
-                    key: key.clone(),
-                    value: RecordValue::Snapshot(snapshot),
-                });
-                self.set_timer(ShareTimer::Truncations, now, effects);
-            }
+            self.unapplied.insert(key.clone());
+            effects.allow_split();
+            effects.append(ShareRecord {
+                key: key.clone(),
+                value: RecordValue::Snapshot(snapshot),
+            });
+            self.set_timer(ShareTimer::Truncations, now, effects);
         }
+    }
+
+    /// Follows the truncations in the metadata that no coordinator has stored the result of.
+    fn follow_missed_truncations(&mut self, now: Now, effects: &mut Effects<Self>) {
+        let truncations = self.topics.truncations();
+        self.follow_truncations(&truncations, StoredState::predates, now, effects);
     }
 
     /// Repeats old snapshots, which would otherwise keep all later records of the log from being pruned.
@@ -439,15 +446,14 @@ impl Coordinator for ShareShard {
                 effects.reply(responder, ());
             }
             Input::Request(ShareRequest::Truncated(truncations, responder)) => {
-                self.follow_truncations(&truncations, now, effects);
+                // Until now, this shard has accepted the offsets of the former records, even from the new leader.
+                self.follow_truncations(&truncations, |_, _| true, now, effects);
                 effects.reply(responder, ());
             }
-            Input::Timer(ShareTimer::Truncations) => {
-                self.follow_truncations(&self.topics.truncations(), now, effects)
-            }
+            Input::Timer(ShareTimer::Truncations) => self.follow_missed_truncations(now, effects),
             Input::Loaded => {
                 // The tombstones of deleted topics come last.
-                self.follow_truncations(&self.topics.truncations(), now, effects);
+                self.follow_missed_truncations(now, effects);
                 self.remove_deleted_topics(effects);
                 self.set_timer(ShareTimer::ColdSnapshots, now, effects);
                 self.set_timer(ShareTimer::Pruning, now, effects);

@@ -24,6 +24,9 @@ pub(crate) struct StoredState {
     current: ShareSnapshot,
     /// The highest leader epoch of any record. It outlasts an initialization, whose snapshot has the leader epoch 0.
     leader_epoch_max: LeaderEpoch,
+    /// The latest leader epoch that a snapshot names. Updates do not count, because a leader may learn of a truncation
+    /// before its coordinator does, and then writes the former offsets in its new epoch.
+    snapshots_leader_epoch: LeaderEpoch,
     updates_since_snapshot: usize,
     /// The offset of the first record that a load needs.
     snapshot_offset: i64,
@@ -39,6 +42,7 @@ impl StoredState {
                 ..ShareSnapshot::default()
             },
             leader_epoch_max: LeaderEpoch(0),
+            snapshots_leader_epoch: LeaderEpoch(0),
             updates_since_snapshot: 0,
             snapshot_offset: offset,
         }
@@ -46,9 +50,15 @@ impl StoredState {
 
     fn apply_snapshot(&mut self, snapshot: ShareSnapshot, offset: i64) {
         let leader_epoch_max = self.leader_epoch_max.max(snapshot.leader_epoch);
+        let snapshots_leader_epoch = self
+            .snapshots_leader_epoch
+            .max(snapshot.leader_epoch)
+            .max(snapshot.offsets_epoch.unwrap_or_default());
+
         *self = Self {
             current: snapshot,
             leader_epoch_max,
+            snapshots_leader_epoch,
             updates_since_snapshot: 0,
             snapshot_offset: offset,
         };
@@ -254,19 +264,37 @@ impl StoredState {
         }
     }
 
-    /// The snapshot without the offsets that a mirror has truncated since the last one, if it has. Even a share
-    /// partition that has not reached them needs one, because the updates that take it there later have no time.
+    /// Whether this state is older than a truncation, and has yet to follow it.
+    pub(crate) fn predates(&self, truncation: &Truncation) -> bool {
+        self.snapshots_leader_epoch < truncation.leader_epoch
+    }
+
+    /// The snapshot without the offsets that these truncations have removed, unless there are no truncations. Even a
+    /// share partition that has not reached them needs one, so that it no longer [predates](Self::predates) them.
     pub(crate) fn truncated_snapshot(
         &self,
         truncations: &[Truncation],
         now_ms: i64,
     ) -> Option<ShareSnapshot> {
-        let end = Truncation::end_since(truncations, self.current.create_timestamp_ms)?.0;
+        let end = truncations
+            .iter()
+            .map(|truncation| truncation.end.0)
+            .min()?;
+
+        // This fences a leader that has yet to learn of the truncation, and would write its start offset back.
+        let leader_epoch = truncations
+            .iter()
+            .map(|truncation| truncation.leader_epoch)
+            .fold(self.current.leader_epoch, LeaderEpoch::max);
+
+        // A coordinator of release 0.4.0 compares the times instead, and would follow the truncation again.
         let after_ms = truncations
             .iter()
-            .map(|it| it.at_ms.saturating_add(1))
+            .map(|truncation| truncation.at_ms.saturating_add(1))
             .fold(now_ms, i64::max);
+
         let mut snapshot = ShareSnapshot {
+            leader_epoch,
             create_timestamp_ms: after_ms,
             ..self.cold_snapshot(after_ms)
         };

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dohle_coordinator_runtime::CoordinatorBudget;
 use dohle_coordinator_runtime::memory_logs::MemoryLogs;
-use dohle_model::{LeaderEpoch, Offset, PartitionIndex, TopicId, Uuid};
+use dohle_model::{LeaderEpoch, PartitionIndex, TopicId, Uuid};
 use dohle_protocol::mirrors::{Truncation, Truncations};
 use dohle_seams::simulated::{SimulatedDisk, world};
 
@@ -116,17 +116,10 @@ impl Broker {
         self.topics.is_deleted.store(true, Ordering::Relaxed);
     }
 
-    /// Notes in the metadata that a mirror truncates a partition, by a clock that is far ahead.
-    pub(super) fn truncate(&self, partition: i32, end: i64) -> Arc<Truncations> {
+    /// Notes in the metadata that a mirror truncates the partition 0, without telling the coordinator.
+    pub(super) fn truncate(&self, truncation: Truncation) -> Arc<Truncations> {
         let mut truncations = self.topics.truncations.lock().unwrap();
-        truncations.insert(
-            (TOPIC, PartitionIndex(partition)),
-            vec![Truncation {
-                end: Offset(end),
-                at_ms: 1 << 50,
-                leader_epoch: LeaderEpoch(1),
-            }],
-        );
+        truncations.insert((TOPIC, PartitionIndex(0)), vec![truncation]);
 
         Arc::new(truncations.clone())
     }

@@ -1,8 +1,9 @@
 //! The five operations, their errors, and the records that they write.
 
 use dohle_coordinator_runtime::{CoordinatorBudget, LogAccessError};
-use dohle_model::{LeaderEpoch, PartitionIndex};
+use dohle_model::{LeaderEpoch, Offset, PartitionIndex};
 use dohle_protocol::ErrorCode;
+use dohle_protocol::mirrors::Truncation;
 use futures_util::FutureExt as _;
 use futures_util::future::try_join_all;
 
@@ -563,6 +564,73 @@ async fn only_new_share_partitions_wait_for_memory() {
     assert_eq!(initialize(count).await, Ok(()));
 }
 
+/// The times of controllers whose clocks are wrong.
+const FAR_BEHIND_MS: i64 = 0;
+const FAR_AHEAD_MS: i64 = 1 << 50;
+
+/// A truncation to the offset 6.
+fn truncation(leader_epoch: i32, at_ms: i64) -> Truncation {
+    Truncation {
+        end: Offset(6),
+        at_ms,
+        leader_epoch: LeaderEpoch(leader_epoch),
+    }
+}
+
+/// Writes a start offset as the leader of an epoch.
+async fn advance(broker: &Broker, leader_epoch: i32, start_offset: i64) {
+    let leader_epoch = LeaderEpoch(leader_epoch);
+    let update = StateUpdate {
+        leader_epoch,
+        ..update(start_offset, &[])
+    };
+
+    broker.coordinator.read(key(0), leader_epoch).await.unwrap();
+    broker.coordinator.write(key(0), update).await.unwrap();
+}
+
+async fn start_offset_after_take_over(broker: &mut Broker) -> i64 {
+    broker.take_over().await;
+    let summary = broker.coordinator.read_summary(key(0)).await;
+    summary.unwrap().start_offset
+}
+
+#[tokio::test(start_paused = true)]
+async fn next_coordinator_follows_a_missed_truncation_once_whatever_the_clocks_say() {
+    for at_ms in [FAR_BEHIND_MS, FAR_AHEAD_MS] {
+        let mut broker = Broker::start(500).await;
+        broker.initialize(key(0)).await;
+        advance(&broker, 1, 10).await;
+
+        broker.truncate(truncation(2, at_ms));
+        assert_eq!(start_offset_after_take_over(&mut broker).await, 6);
+
+        advance(&broker, 2, 8).await;
+        assert_eq!(start_offset_after_take_over(&mut broker).await, 8);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn write_of_the_new_leader_does_not_hide_a_missed_truncation() {
+    let mut broker = Broker::start(500).await;
+    broker.initialize(key(0)).await;
+    advance(&broker, 1, 10).await;
+    advance(&broker, 2, 11).await;
+
+    broker.truncate(truncation(2, FAR_BEHIND_MS));
+    assert_eq!(start_offset_after_take_over(&mut broker).await, 6);
+}
+
+#[tokio::test(start_paused = true)]
+async fn state_that_begins_after_a_truncation_is_not_cut_whatever_the_clocks_say() {
+    let mut broker = Broker::start(500).await;
+    broker.truncate(truncation(1, FAR_AHEAD_MS));
+
+    broker.initialize(key(0)).await;
+    advance(&broker, 1, 10).await;
+    assert_eq!(start_offset_after_take_over(&mut broker).await, 10);
+}
+
 #[tokio::test(start_paused = true)]
 async fn truncation_cuts_the_state_once_and_fences_the_former_leader() {
     let mut broker = Broker::start(500).await;
@@ -575,7 +643,7 @@ async fn truncation_cuts_the_state_once_and_fences_the_former_leader() {
 
     broker
         .coordinator
-        .on_truncated(&broker.truncate(0, 6))
+        .on_truncated(&broker.truncate(truncation(1, FAR_AHEAD_MS)))
         .await;
     assert_eq!(
         broker.coordinator.write(key(0), update(20, &[])).await,
