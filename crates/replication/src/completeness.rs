@@ -63,16 +63,6 @@ impl Completeness {
             (false, false, false, false) => Self::Complete,
         }
     }
-
-    /// Whether the log has a history of its own. Otherwise, only the bucket or a leader can say what the partition's
-    /// history is.
-    #[must_use]
-    pub fn has_own_history(self) -> bool {
-        match self {
-            Self::Complete | Self::MayBeStale | Self::LostEnd => true,
-            Self::Empty | Self::LostAll | Self::HalfRestored => false,
-        }
-    }
 }
 
 /// A moment at which it matters whether a log is complete. In all others, the replica goes on.
@@ -96,6 +86,15 @@ pub enum Situation {
     BackupOverdue,
     /// The same for a tiered topic or a restored cluster, whose records are expected in the bucket.
     RemoteRecordsOverdue,
+    /// The replica is elected, and objects that it would need from the bucket are missing or damaged.
+    RemoteRecordsDamaged,
+    /// The replica is elected, and a later leader has written the manifest.
+    ManifestOfLaterLeader,
+    /// The replica is elected, and the records in the bucket need not continue its log. They may be those of another
+    /// cluster, an old backup, or another history of the partition.
+    BucketMayDiffer,
+    /// The topic is tiered, and the replica does not wait to lead.
+    Tiered,
 }
 
 /// What a replica does.
@@ -105,6 +104,8 @@ pub enum Conduct {
     GoesOn,
     /// The replica leaves the ISR and the eligible replicas, so that no complete log is truncated to match its own.
     ReportsLoss,
+    /// The log has no history of its own. If the replica is elected, it takes the history in the bucket.
+    Restores,
     /// The partition stays offline.
     Waits(Wait),
 }
@@ -113,10 +114,11 @@ pub enum Conduct {
 #[must_use]
 pub fn conduct(completeness: Completeness, situation: Situation) -> Conduct {
     use Completeness::{Complete, Empty, HalfRestored, LostAll, LostEnd, MayBeStale};
-    use Conduct::{GoesOn, ReportsLoss, Waits};
+    use Conduct::{GoesOn, ReportsLoss, Restores, Waits};
     use Situation::{
-        BackupOverdue, Elected, ElectedUncleanly, LastInSync, LastLeaderWithoutComparison,
-        LastLeaderWithoutOthers, RemoteRecordsOverdue, Starting,
+        BackupOverdue, BucketMayDiffer, Elected, ElectedUncleanly, LastInSync,
+        LastLeaderWithoutComparison, LastLeaderWithoutOthers, ManifestOfLaterLeader,
+        RemoteRecordsDamaged, RemoteRecordsOverdue, Starting, Tiered,
     };
 
     match (situation, completeness) {
@@ -145,6 +147,15 @@ pub fn conduct(completeness: Completeness, situation: Situation) -> Conduct {
         // An empty log would hide all remote records.
         (RemoteRecordsOverdue, Empty | LostAll | HalfRestored) => Waits(Wait::RemoteRecords),
         (RemoteRecordsOverdue, Complete | MayBeStale | LostEnd) => GoesOn,
+
+        // The manifest of an empty log would turn the segments of a lost one into garbage.
+        (RemoteRecordsDamaged, Empty | LostAll | HalfRestored) => Waits(Wait::RemoteRecords),
+        (ManifestOfLaterLeader, Empty | LostAll | HalfRestored) => Waits(Wait::Bucket),
+        // Waiting would not help, and a leader never replaces such a manifest.
+        (RemoteRecordsDamaged | ManifestOfLaterLeader, Complete | MayBeStale | LostEnd) => GoesOn,
+
+        (BucketMayDiffer | Tiered, Empty | LostAll | HalfRestored) => Restores,
+        (BucketMayDiffer | Tiered, Complete | MayBeStale | LostEnd) => GoesOn,
     }
 }
 

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use dohle_config::TopicConfig;
 use dohle_model::{LeaderEpoch, Offset};
-use dohle_replication::{Partition, PartitionError, Removal};
+use dohle_replication::{Conduct, Partition, PartitionError, Removal, Situation, conduct};
 use dohle_seams::{Backoff, OffloadExt, jitter};
 use tokio::time::{Instant, timeout_at};
 
@@ -128,6 +128,11 @@ impl ReplicaTask {
         )
     }
 
+    /// What this replica does in a situation, with the log that it has now.
+    fn conduct(&self, situation: Situation) -> Conduct {
+        conduct(self.partition.completeness(), situation)
+    }
+
     /// The time until the next round, after this number of failed rounds in a row.
     fn delay(&self, failures: u32) -> Duration {
         let services = &self.replica.services;
@@ -142,8 +147,8 @@ impl ReplicaTask {
             .map_or(Duration::from_hours(24), |age| age / 8);
         delay = delay.min(delay_max);
 
-        let may_restore = !self.partition.completeness().has_own_history()
-            && self.partition.config().remote_storage_enable;
+        let may_restore = self.partition.config().remote_storage_enable
+            && self.conduct(Situation::Tiered) == Conduct::Restores;
         if may_restore || self.partition.restoring_epoch().is_some() {
             delay = delay.min(RESTORING_DELAY_MAX);
         }
@@ -198,8 +203,8 @@ impl ReplicaTask {
             };
         }
 
-        let has_history = self.partition.completeness().has_own_history();
-        if config.remote_storage_enable && !reader.was_tiered() && has_history {
+        let goes_on = self.conduct(Situation::Tiered) == Conduct::GoesOn;
+        if config.remote_storage_enable && !reader.was_tiered() && goes_on {
             self.on_disk(Partition::begin_tiering).await?;
         }
 

@@ -5,7 +5,7 @@ const MANUAL: &str = include_str!("../../../../docs/internals/replicas.md");
 const FINDINGS: &str = include_str!("../../../../docs/findings.md");
 
 const STATES: [Completeness; 6] = [Complete, MayBeStale, LostEnd, Empty, LostAll, HalfRestored];
-const SITUATIONS: [Situation; 8] = [
+const SITUATIONS: [Situation; 12] = [
     Situation::Starting,
     Situation::LastLeaderWithoutOthers,
     Situation::LastLeaderWithoutComparison,
@@ -14,6 +14,10 @@ const SITUATIONS: [Situation; 8] = [
     Situation::ElectedUncleanly,
     Situation::BackupOverdue,
     Situation::RemoteRecordsOverdue,
+    Situation::RemoteRecordsDamaged,
+    Situation::ManifestOfLaterLeader,
+    Situation::BucketMayDiffer,
+    Situation::Tiered,
 ];
 
 /// All combinations of the four facts.
@@ -107,6 +111,7 @@ fn manual_prints_the_table() {
         let cells = STATES.map(|state| match conduct(state, situation) {
             Conduct::GoesOn => "-",
             Conduct::ReportsLoss => "reports",
+            Conduct::Restores => "restores",
             Conduct::Waits(wait) => name_of(wait),
         });
 

@@ -112,7 +112,7 @@ impl Partition {
         let situation = situation_after_loss(local, image, cluster)?;
         match conduct(self.completeness(), situation) {
             Conduct::Waits(wait) => Some(wait),
-            Conduct::GoesOn | Conduct::ReportsLoss => None,
+            Conduct::GoesOn | Conduct::ReportsLoss | Conduct::Restores => None,
         }
     }
 

@@ -35,6 +35,14 @@ pub(super) struct Restoration {
     backup: Option<SegmentId>,
 }
 
+/// The situation of a replica whose attempt has ended with an answer that it cannot use. `None` if it has got none.
+fn situation_after(error: &TieringError) -> Option<Situation> {
+    match error {
+        TieringError::LaterLeader(_) => Some(Situation::ManifestOfLaterLeader),
+        _ => error.is_damage().then_some(Situation::RemoteRecordsDamaged),
+    }
+}
+
 impl ReplicaTask {
     /// Makes one attempt, and begins to lead if that has succeeded or the operator's time limit has passed.
     pub(super) async fn restore(
@@ -54,27 +62,27 @@ impl ReplicaTask {
             backup: None,
         });
 
-        let is_empty = self.is_empty();
+        let before = self.partition.completeness();
         let own_end = self.log_end().offset;
-        let filled = if self.asks_bucket(is_empty) {
+        let filled = if self.asks_bucket() {
             self.fill(wait).await
         } else {
             Ok(())
         };
-        let is_empty = is_empty || self.is_empty();
+
+        // The attempt may have replaced the log with a part of the remote records.
+        let goes_on = |situation| {
+            conduct(before, situation) == Conduct::GoesOn
+                && self.conduct(situation) == Conduct::GoesOn
+        };
 
         match filled {
             Ok(()) if self.log_end().offset > own_end => self.warn_of_foreign_token(own_end).await,
             Ok(()) => {}
-            // Waiting would not help, and a leader never replaces such a manifest.
-            Err(error)
-                if !is_empty
-                    && (error.is_damage() || matches!(error, TieringError::LaterLeader(_))) =>
-            {
+            Err(error) if situation_after(&error).is_some_and(goes_on) => {
                 self.replica
                     .warn(&error, "cannot continue after the remote records");
             }
-            // The manifest of an empty log would turn the segments of a lost one into garbage.
             Err(error) if !error.is_damage() && self.may_give_up(wait) => tracing::warn!(
                 topic_partition = %self.partition.topic_partition(),
                 %error,
@@ -88,15 +96,11 @@ impl ReplicaTask {
             .await
     }
 
-    /// Whether the log has no records of its own.
-    fn is_empty(&self) -> bool {
-        !self.partition.completeness().has_own_history()
-    }
-
     /// Whether the log has neither records of its own nor any from the bucket, so that any manifest continues it.
     fn is_blank(&self) -> bool {
         let reader = self.partition.reader();
-        self.is_empty() && reader.log_start_offset() == reader.log_end_offset()
+        self.conduct(Situation::BucketMayDiffer) == Conduct::Restores
+            && reader.log_start_offset() == reader.log_end_offset()
     }
 
     /// Whether the operator's time limit has passed.
@@ -116,9 +120,9 @@ impl ReplicaTask {
             Situation::BackupOverdue
         };
 
-        match conduct(self.partition.completeness(), situation) {
+        match self.conduct(situation) {
             Conduct::Waits(wait) => wait,
-            Conduct::GoesOn | Conduct::ReportsLoss => Wait::Bucket,
+            Conduct::GoesOn | Conduct::ReportsLoss | Conduct::Restores => Wait::Bucket,
         }
     }
 
@@ -167,22 +171,24 @@ impl ReplicaTask {
         }
     }
 
-    fn asks_bucket(&self, is_empty: bool) -> bool {
+    fn asks_bucket(&self) -> bool {
         let services = &self.replica.services;
+        let restores = self.conduct(Situation::BucketMayDiffer) == Conduct::Restores;
+
         // A rehearsal has gone its own way, and so has a cluster that was taken over.
-        if !is_empty && services.only_reads() {
+        if !restores && services.only_reads() {
             return false;
         }
 
         // The bucket has at most an old backup, which only serves a log without records of its own.
-        if !is_empty && self.replica.is_left_out(&self.partition) {
+        if !restores && self.replica.is_left_out(&self.partition) {
             return false;
         }
 
         // The settings of a restored cluster may select other topics than those of the former one.
         self.partition.config().remote_storage_enable
             || services.backs_up(&self.partition.topic_partition().topic)
-            || (self.is_restored() && is_empty)
+            || (self.is_restored() && restores)
     }
 
     /// Whether the cluster comes from a restore. Its metadata may then be older than the level of the bucket's objects.
