@@ -1,5 +1,8 @@
 //! Gives a coordinator access to the partitions of an internal topic.
 
+#[cfg(test)]
+mod tests;
+
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,11 +12,10 @@ use bytes::Bytes;
 use dohle_coordinator_runtime::{
     AppendedRange, LedPartition, LogAccessError, LogBounds, PartitionLogs,
 };
-use dohle_log::{AppendError, ReadError, Waiting, batch_headers};
+use dohle_log::{AppendError, BatchDamage, LogReader, ReadError, Verdict, Waiting, judge_batches};
 use dohle_metadata::Image;
 use dohle_model::{LeaderEpoch, Offset, PartitionIndex};
 use dohle_protocol::compression::Compression;
-use dohle_protocol::record_batch::crc_is_right;
 use dohle_protocol::transactions::TransactionCheck;
 use dohle_protocol::validation::ValidatedBatch;
 use dohle_replication::{
@@ -191,19 +193,43 @@ pub(crate) fn read_records(
         });
 
     let records = Bytes::from(records.map_err(|error| partition.read_error(error))?);
-    let mut intact_bytes = 0;
-    for header in batch_headers(&records) {
-        if crc_is_right(&records[intact_bytes..intact_bytes + header.size_bytes()]) {
-            intact_bytes += header.size_bytes();
-        } else if intact_bytes > 0 {
-            return Ok(records.slice(..intact_bytes));
-        } else {
-            partition.suspect_damage(offset);
-            return Err(ReadError::Damaged(offset..offset.plus(1)).into());
+    match intact_bytes(reader, &records, offset) {
+        Ok(size_bytes) => Ok(records.slice(..size_bytes)),
+        Err(ReadError::Damaged(offsets)) => {
+            partition.suspect_damage(offsets.start);
+            Err(ReadError::Damaged(offsets).into())
+        }
+        Err(error) => Err(partition.read_error(error)),
+    }
+}
+
+/// The size of the `records` before their first damaged batch. They were read from `offset` on. Blocks.
+///
+/// # Errors
+/// Returns [`ReadError::Damaged`] if that is the first batch, or the disk's error.
+fn intact_bytes(reader: &LogReader, records: &[u8], offset: Offset) -> Result<usize, ReadError> {
+    for batch in judge_batches(records, offset..reader.log_end_offset()) {
+        let first = batch.expected_offset;
+        let last = first.max(Offset(batch.header.base_offset));
+        // The neighbours of the first and the last batch of a read are only in the log.
+        let verify = || reader.verify_offsets(std::slice::from_ref(&(first..last.plus(1))));
+
+        let verified = match batch.verdict {
+            Verdict::Intact | Verdict::AfterGap => Ok(()),
+            Verdict::Unconfirmed => verify(),
+            // A read may begin within a batch.
+            Verdict::Damaged(BatchDamage::LoweredOffset) if batch.position == 0 => verify(),
+            Verdict::Damaged(_) => Err(ReadError::Damaged(first..first.plus(1))),
+        };
+
+        match verified {
+            Ok(()) => {}
+            Err(ReadError::Damaged(_)) if batch.position > 0 => return Ok(batch.position),
+            Err(error) => return Err(error),
         }
     }
 
-    Ok(records)
+    Ok(records.len())
 }
 
 /// Deletes the records before `offset`. Blocks.
