@@ -10,8 +10,8 @@
 //! a file, which the caller can send without copying it.
 //!
 //! The batch is durable once the [`FlushWork`] of [`PartitionLog::flush_work`] has run, and
-//! [`PartitionLog::on_flushed`] then advances the recovery point. After a crash, [`PartitionLog::open`] verifies the
-//! batches from that point on.
+//! [`PartitionLog::on_flushed`] then advances the durable end and the recovery point. After a crash,
+//! [`PartitionLog::open`] verifies the batches from the recovery point on.
 //!
 //! # Damage
 //! One judge gives each stored or fetched batch its [`Verdict`], from its checksum and its neighbours. Whatever reads
@@ -37,6 +37,7 @@ mod checkpoint;
 mod compaction;
 mod damage;
 mod directory;
+mod durability;
 mod error;
 mod flush;
 mod folder;

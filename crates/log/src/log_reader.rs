@@ -18,6 +18,7 @@ use parking_lot::{RwLock, RwLockWriteGuard};
 
 pub use self::listing::{BatchQuery, ListedBatch};
 use crate::damage::{DamageKind, KnownDamage};
+use crate::durability::Durability;
 use crate::error::ReadError;
 use crate::leader_epochs::LeaderEpochs;
 use crate::remote::RemoteState;
@@ -193,8 +194,7 @@ pub struct LogReader {
     pub(crate) cleaned_end: AtomicI64,
     /// The first offset of the oldest open transaction, or `i64::MAX`.
     pub(crate) first_open_transaction: AtomicI64,
-    /// Every record before this offset is known to be on disk.
-    pub(crate) recovery_point: AtomicI64,
+    pub(crate) durability: Durability,
     /// See [`Self::flush_offset`].
     pub(crate) flush_offset: AtomicI64,
     /// The leader epochs. Never locked while a file is written: data workers read them, and a disk may hang.
@@ -225,7 +225,7 @@ impl LogReader {
             log_end_offset: AtomicI64::new(log_end_offset.0),
             cleaned_end: AtomicI64::new(cleaned_end.min(log_end_offset).0),
             first_open_transaction: AtomicI64::new(i64::MAX),
-            recovery_point: AtomicI64::new(0),
+            durability: Durability::default(),
             flush_offset: AtomicI64::new(0),
             epochs: RwLock::new(epochs),
             stored_last_epoch: None,
@@ -236,6 +236,12 @@ impl LogReader {
         }
     }
 
+    /// Returns the offset below which all records survive a power failure.
+    #[must_use]
+    pub fn durable_end(&self) -> Offset {
+        self.durability.durable_end()
+    }
+
     /// The records below this offset need a flush as soon as they are appended, whatever the topic's settings. It is
     /// not stored, so it begins at 0.
     #[must_use]
@@ -243,11 +249,11 @@ impl LogReader {
         Offset(self.flush_offset.load(Ordering::Acquire))
     }
 
-    /// The first record below [`Self::flush_offset`] that is not known to be on disk, if there is one.
+    /// The first record below [`Self::flush_offset`] that is not durable yet, if there is one.
     #[must_use]
     pub fn unflushed_offset(&self) -> Option<Offset> {
-        let recovery_point = Offset(self.recovery_point.load(Ordering::Acquire));
-        (recovery_point < self.flush_offset().min(self.log_end_offset())).then_some(recovery_point)
+        let durable_end = self.durable_end();
+        (durable_end < self.flush_offset().min(self.log_end_offset())).then_some(durable_end)
     }
 
     /// Raises [`Self::flush_offset`].

@@ -131,12 +131,13 @@ impl PartitionLog {
             options.cleaned_end,
         );
 
-        let recovery_point = options.recovery_point.min(log_end_offset).0.into();
+        let recovery_point = options.recovery_point.min(log_end_offset);
+        reader.durability.on_synced(recovery_point);
+
         let mut log = Self {
             folder,
             reader: Arc::new(LogReader {
                 stored_last_epoch,
-                recovery_point,
                 ..reader
             }),
             producers: Box::new(loaded.producers),
@@ -226,7 +227,7 @@ impl PartitionLog {
 
     /// Notes that the log is empty at `start`: nothing before it is there any more, and nothing after it yet.
     pub(crate) fn forget_content(&mut self, start: Offset) {
-        self.reader.recovery_point.store(start.0, Ordering::Release);
+        self.reader.durability.on_replaced(start);
         self.reader.cleaned_end.store(start.0, Ordering::Release);
         self.truncations = self.truncations.wrapping_add(1);
         self.unflushed_records = 0;
@@ -276,10 +277,11 @@ impl PartitionLog {
         Arc::clone(&self.reader)
     }
 
-    /// Returns the offset below which all records are durable.
+    /// Returns the offset below which the files of the segments are synced. Whoever waits for records to be safe asks
+    /// for [`LogReader::durable_end`] instead.
     #[must_use]
     pub fn recovery_point(&self) -> Offset {
-        Offset(self.reader.recovery_point.load(Ordering::Acquire))
+        self.reader.durability.recovery_point()
     }
 
     /// Returns the state of all idempotent producers, ordered by id.
@@ -512,7 +514,7 @@ impl PartitionLog {
         }
     }
 
-    /// Advances the recovery point after a flush.
+    /// Advances the durable end and the recovery point after a flush.
     pub fn on_flushed(&mut self, flushed: FlushResult) {
         if flushed.truncations != self.truncations {
             // The offsets may belong to other records by now, which the flush did not cover.
@@ -520,9 +522,7 @@ impl PartitionLog {
             return;
         }
 
-        self.reader
-            .recovery_point
-            .fetch_max(flushed.end_offset.0, Ordering::AcqRel);
+        self.reader.durability.on_synced(flushed.end_offset);
         self.has_flushed = true;
 
         for segment in &flushed.sealed {
@@ -678,9 +678,7 @@ impl PartitionLog {
         let gone = segments.split_off(kept);
         let active = Arc::clone(&segments[kept - 1]);
 
-        self.reader
-            .recovery_point
-            .fetch_min(offset.0, Ordering::AcqRel);
+        self.reader.durability.on_truncated(offset);
 
         if !gone.is_empty() && active.unseal(index_bytes(&self.config))?.is_none() {
             return Err(io::Error::new(
@@ -690,9 +688,7 @@ impl PartitionLog {
         }
 
         let end = active.end_before(offset)?;
-        self.reader
-            .recovery_point
-            .fetch_min(end.0, Ordering::AcqRel);
+        self.reader.durability.on_truncated(end);
         self.reader.cleaned_end.fetch_min(end.0, Ordering::AcqRel);
         self.reader.log_end_offset.store(end.0, Ordering::Release);
 

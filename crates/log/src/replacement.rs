@@ -154,10 +154,9 @@ impl PartitionLog {
         self.reader.segments.store(opened.segments.load_full());
         self.reader.set_damage(opened.known_damage());
         self.reader.cleaned_end.store(0, Ordering::Release);
-        self.reader.recovery_point.store(
-            opened.recovery_point.load(Ordering::Acquire),
-            Ordering::Release,
-        );
+        self.reader
+            .durability
+            .on_replaced(opened.durability.recovery_point());
         self.reader
             .log_end_offset
             .store(opened.log_end_offset().0, Ordering::Release);

@@ -591,7 +591,7 @@ impl Partition {
         self.lock_log().producer_epoch(producer_id)
     }
 
-    /// Every record before this offset is known to be on disk.
+    /// See [`PartitionLog::recovery_point`]. Blocks.
     pub(crate) fn recovery_point(&self) -> Offset {
         self.lock_log().recovery_point()
     }

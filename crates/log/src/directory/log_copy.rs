@@ -566,7 +566,7 @@ impl PartitionLog {
             prepared.epochs = epochs.copy_to(&folder.path).map_err(CopyError::Copy)?;
         }
 
-        if self.recovery_point() > prepared.end
+        if self.reader.durable_end() > prepared.end
             && let Some(file) = &active.file
         {
             file.sync().map_err(CopyError::Copy)?;

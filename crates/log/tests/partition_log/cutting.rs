@@ -31,7 +31,8 @@ proptest! {
         log.truncate_to(Offset(at)).unwrap();
         let end = *ends.iter().rfind(|end| **end <= at).unwrap();
         prop_assert_eq!(log.reader().log_end_offset(), Offset(end));
-        prop_assert!(log.recovery_point() <= Offset(end));
+        prop_assert!(log.recovery_point() <= log.reader().durable_end());
+        prop_assert!(log.reader().durable_end() <= Offset(end));
         prop_assert_eq!(&all_records(&log)[..], &before[..end as usize]);
         let mut sequence = i32::try_from(end).unwrap();
         for (tag, (count, bytes)) in (1000..).zip(&more) {
@@ -183,7 +184,9 @@ fn flush_does_not_cover_records_appended_after_a_truncation() {
     fill(&mut log, 10);
     log.on_flushed(work.run().unwrap());
     assert_eq!(log.recovery_point(), Offset(0));
+    assert_eq!(log.reader().durable_end(), Offset(0));
 
     flush(&mut log);
     assert_eq!(log.recovery_point(), Offset(36));
+    assert_eq!(log.reader().durable_end(), Offset(36));
 }

@@ -453,7 +453,7 @@ impl ReplicaManager {
 
         let has_unsynced_segments = log.has_unsynced_segments();
         let lacks_flush = (log.may_need_flushes()
-            && log.recovery_point() < log.reader().log_end_offset())
+            && log.reader().durable_end() < log.reader().log_end_offset())
             || log.reader().unflushed_offset().is_some();
 
         let partition = Partition::new(

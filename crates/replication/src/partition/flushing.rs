@@ -160,7 +160,7 @@ impl Partition {
         let has_settled = self.with_open_log(|log| {
             log.on_flushed(flushed);
             // Under the log's lock, so that no truncation comes in between.
-            self.flushes.on_durable(log.recovery_point())
+            self.flushes.on_durable(self.reader().durable_end())
         });
 
         if has_settled == Some(true) {
