@@ -292,19 +292,12 @@ impl Partition {
                 }
             }
 
-            let appended = self.append_fetched(log, fetched, now_ms);
-            // The records are confirmed even if some of them were refused.
-            self.reader().confirm();
-
-            let needs_flush = log.needs_flush(now_ms);
-            if needs_flush {
-                self.flushes
-                    .end_writing(Some(start..self.reader().log_end_offset()));
-            }
-            if log.take_rolled() || needs_flush {
-                self.flush_in_background();
-            }
-            self.write_back_in_background(log);
+            let appended = self.write_records(log, now_ms, |log| {
+                let appended = self.append_fetched(log, fetched, now_ms);
+                // The records are confirmed even if some of them were refused.
+                self.reader().confirm();
+                appended
+            });
 
             if appended.is_err() {
                 // An empty log may have moved back to its first batch, which then did not fit on the disk.

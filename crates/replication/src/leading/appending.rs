@@ -202,25 +202,11 @@ impl Partition {
 
         let now_ms = self.environment.clock.now_ms();
         let batches: Vec<&ValidatedBatch> = pending.iter().map(|append| &append.batch).collect();
-        let start = self.reader().log_end_offset();
 
-        let may_need_flush = log.may_need_flushes();
-        if may_need_flush {
-            self.flushes.begin_writing(start);
-        }
-
-        let operation = self.directory().operation();
-        let results = log.append_as_leader(&batches, leader_epoch, now_ms);
-        drop(operation);
-        drop(batches);
-
-        let needs_flush = may_need_flush && log.needs_flush(now_ms);
-        if may_need_flush {
-            self.flushes
-                .end_writing(needs_flush.then(|| start..self.reader().log_end_offset()));
-        }
-
-        let rolled = log.take_rolled();
+        let results = self.write_records(log, now_ms, |log| {
+            let _operation = self.directory().operation();
+            log.append_as_leader(&batches, leader_epoch, now_ms)
+        });
 
         self.traffic()
             .add(TopicCount::ProduceRequests, pending.len());
@@ -271,15 +257,13 @@ impl Partition {
             self.mark();
         }
 
-        if needs_flush || rolled || self.reader().unflushed_offset().is_some() {
+        if self.reader().unflushed_offset().is_some() {
             self.flush_in_background();
         }
 
         if !appended.is_empty() {
             self.finish_appends(leadership, appended);
         }
-
-        self.write_back_in_background(log);
     }
 
     fn not_written(&self, error: &Arc<io::Error>) -> ProduceError {

@@ -75,7 +75,7 @@ impl Flushes {
     }
 
     /// Ends the uncertainty: `unflushed` are the written records, if they have to be on disk before they count.
-    pub(crate) fn end_writing(&self, unflushed: Option<Range<Offset>>) {
+    fn end_writing(&self, unflushed: Option<Range<Offset>>) {
         let mut state = self.0.lock();
         if let Some(Range { start, end }) = unflushed.filter(|unflushed| !unflushed.is_empty()) {
             state.held_from = state.held_from.min(start);
@@ -199,9 +199,39 @@ impl Partition {
         }
     }
 
+    /// Lets `write` append records to the locked log, and sends them on their way to the disk. Records that the topic
+    /// wants flushed do not count until they are durable. Leaders, followers and mirrors all append through this.
+    pub(crate) fn write_records<T>(
+        &self,
+        log: &mut PartitionLog,
+        now_ms: i64,
+        write: impl FnOnce(&mut PartitionLog) -> T,
+    ) -> T {
+        let start = self.reader().log_end_offset();
+        let may_need_flush = log.may_need_flushes();
+        if may_need_flush {
+            self.flushes.begin_writing(start);
+        }
+
+        let written = write(log);
+
+        let needs_flush = may_need_flush && log.needs_flush(now_ms);
+        if may_need_flush {
+            let unflushed = needs_flush.then(|| start..self.reader().log_end_offset());
+            self.flushes.end_writing(unflushed);
+        }
+
+        if log.take_rolled() || needs_flush {
+            self.flush_in_background();
+        }
+        self.write_back_in_background(log);
+
+        written
+    }
+
     /// Starts the writeback of what appends have finished, if there is any. A disk that is only slow at this does not
     /// count as stalled, because no record waits for it.
-    pub(crate) fn write_back_in_background(&self, log: &mut PartitionLog) {
+    fn write_back_in_background(&self, log: &mut PartitionLog) {
         let Some(writeback) = log.take_writeback() else {
             return;
         };

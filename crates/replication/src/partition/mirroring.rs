@@ -197,7 +197,7 @@ impl Partition {
             }
 
             let start = reader.log_start_offset();
-            let appended = self.write_as_mirror(log, |log| {
+            let appended = self.write_records(log, now_ms, |log| {
                 log.append_as_follower(batches, at.leader_epoch, now_ms)
             });
 
@@ -295,28 +295,6 @@ impl Partition {
         self.wake_followers();
         self.advance_high_watermark();
         changed.map(|()| self.reader().log_end_offset())
-    }
-
-    /// Keeps what `write` appends from being committed before the flush that the topic may require.
-    fn write_as_mirror<T>(
-        &self,
-        log: &mut PartitionLog,
-        write: impl FnOnce(&mut PartitionLog) -> T,
-    ) -> T {
-        let start = self.reader().log_end_offset();
-        self.flushes.begin_writing(start);
-
-        let written = write(log);
-        let needs_flush = log.needs_flush(self.environment.clock.now_ms());
-        self.flushes
-            .end_writing(needs_flush.then(|| start..self.reader().log_end_offset()));
-
-        if log.take_rolled() || needs_flush {
-            self.flush_in_background();
-        }
-        self.write_back_in_background(log);
-
-        written
     }
 
     fn change_mirror(&self, change: impl FnOnce(&mut MirrorLeadership)) {
@@ -432,7 +410,7 @@ impl Partition {
     /// disk, it tries again later.
     fn reset_producers(&self, log: &mut PartitionLog, epoch: LeaderEpoch) -> Option<usize> {
         let now_ms = self.environment.clock.now_ms();
-        let reset = self.write_as_mirror(log, |log| log.reset_producers(epoch, now_ms));
+        let reset = self.write_records(log, now_ms, |log| log.reset_producers(epoch, now_ms));
         if let (Err(FollowError::Storage(error)), Some(this)) = (&reset, self.this.upgrade()) {
             self.fail(error);
             self.environment.control_runtime.spawn(async move {
