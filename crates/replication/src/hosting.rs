@@ -7,9 +7,8 @@
 //!
 //! The publisher of the metadata waits a moment for these steps, so that clients usually find new partitions ready.
 
-pub(crate) mod hosted_topics;
 pub(crate) mod log_opening;
-pub(crate) mod log_reports;
+pub(crate) mod obsolete_copies;
 mod steps;
 pub(crate) mod strays;
 
@@ -30,10 +29,10 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::timeout;
 
 use crate::directories::current_directory::position_of;
-use crate::directories::reported_directories::compares_logs;
 use crate::hosting::log_opening::Placement;
-use crate::leading::record_source::{MirrorLeadership, RecordSource};
+use crate::partition::leading::record_source::{MirrorLeadership, RecordSource};
 use crate::partition::{CloseReason, Partition};
+use crate::replica_manager::reported_directories::compares_logs;
 use crate::replica_manager::{ReplicaManager, StartError};
 
 /// How long the publisher waits for the partitions that a change affects. Usually they take some milliseconds.

@@ -50,60 +50,63 @@
 //! | `clocks`, `traffic`, `peers` | the comparison of the brokers' clocks; counts and throttles; requests to others |
 
 mod clocks;
+mod compaction;
 mod completeness;
 mod directories;
-mod following;
+mod directory_moves;
 mod hosting;
-mod leading;
-mod maintenance;
 mod partition;
 mod peers;
-mod removal;
 mod repair;
 mod replica_manager;
+mod replicas;
+mod replicating;
 mod traffic;
 
+pub use compaction::{CompactionFigures, CompactionSettings};
 pub use completeness::{Completeness, Conduct, Situation, Wait, conduct};
-pub use directories::directory_description::{
-    DescribeDirectoryError, DirectoryContent, DirectoryDescription, DirectoryError,
-    ReplicaDescription,
-};
 pub use directories::directory_pools::{DirectoryPools, Fetcher, run_by_directory, run_for_topics};
 pub use directories::disk_reserve::DirectorySpace;
 pub use directories::hosted_directory::HostedDirectory;
+pub use directories::set_aside::{SetAsideRetention, SetAsideSizes};
 pub use directories::spare_space::release_if_needed as release_spare_space;
-pub use following::FollowedLeader;
-pub use following::fetch_session::{FetchSession, PartitionKey};
-pub use following::replica_fetcher::FetcherSettings;
-pub use hosting::hosted_topics::HostedTopic;
-pub use leading::append_completion::{
+pub use partition::fetch_waiters::{AwaitedEnd, FetchWaiter};
+pub use partition::following::FollowedLeader;
+pub use partition::leading::append_completion::{
     AppendCompletion, AppendResult, AppendsCompleted, ProduceError,
 };
-pub use leading::append_queue::RequiredAcks;
-pub use leading::idle_partitions::IdlePartitions;
-pub use leading::leader_state::{FollowerFetch, FollowerLag, IsrProposal, LeaderState, Leadership};
-pub use leading::out_of_sync::OutOfSyncReplica;
-pub use leading::record_deletion::DeleteRecordsError;
-pub use leading::record_source::ReadOnly;
-pub use leading::refused_batches::RequestedTopic;
-pub use maintenance::MaintenanceIntervals;
-pub use partition::fetch_waiters::{AwaitedEnd, FetchWaiter};
+pub use partition::leading::append_queue::RequiredAcks;
+pub use partition::leading::idle_partitions::IdlePartitions;
+pub use partition::leading::leader_state::{
+    FollowerFetch, FollowerLag, IsrProposal, LeaderState, Leadership,
+};
+pub use partition::leading::record_deletion::DeleteRecordsError;
+pub use partition::leading::record_source::ReadOnly;
+pub use partition::leading::refused_batches::RequestedTopic;
 pub use partition::mirroring::{MirrorError, MirrorPosition, MirrorProgress};
-pub use partition::next_record::NextRecord;
+
+pub use partition::removal::{ForbiddenRemoval, Removal, RemovalError};
 pub use partition::restoring::RestoredStart;
 pub use partition::{Partition, PartitionError};
 pub use peers::{PeerError, Peers};
-pub use removal::compaction::{CompactionFigures, CompactionSettings};
-pub use removal::set_aside::{SetAsideRetention, SetAsideSizes};
-pub use removal::{ForbiddenRemoval, Removal, RemovalError};
 pub use repair::RepairSettings;
 pub use repair::reporting::{AcceptLossError, DamageReport, Prospect};
+pub use replica_manager::directory_description::{
+    DescribeDirectoryError, DirectoryContent, DirectoryDescription, DirectoryError,
+    ReplicaDescription,
+};
+pub use replica_manager::maintenance::MaintenanceIntervals;
+pub use replica_manager::next_record::NextRecord;
+pub use replica_manager::out_of_sync::OutOfSyncReplica;
 pub use replica_manager::{
     IsCordoned, ReplicaManager, ReplicaManagerOptions, ResolveTopicConfig, StartError,
     UnopenedDirectory,
 };
+pub use replicas::hosted_topics::HostedTopic;
+pub use replicating::fetch_session::{FetchSession, PartitionKey};
+pub use replicating::replica_fetcher::FetcherSettings;
+pub use replicating::throttle::Throttle;
 pub use traffic::rate_limit::RateLimit;
-pub use traffic::throttle::Throttle;
 pub use traffic::traffic_history::ClientTraffic;
 pub use traffic::{TopicCount, TopicTraffic, TrafficTotals};
 

@@ -10,11 +10,12 @@
 pub(crate) mod evidence;
 pub(crate) mod fetch_waiters;
 pub(crate) mod flushing;
+pub(crate) mod following;
+pub(crate) mod leading;
 pub(crate) mod locked_log;
-pub(crate) mod log_ends;
 pub(crate) mod mirroring;
-pub(crate) mod next_record;
 pub(crate) mod offsets;
+pub(crate) mod removal;
 pub(crate) mod restoring;
 pub(crate) mod role;
 pub(crate) mod tiering;
@@ -43,13 +44,13 @@ use self::offsets::PartitionOffsets;
 use self::role::Role;
 use crate::directories::current_directory::{self, ChosenDirectory, Directories};
 use crate::directories::hosted_directory::HostedDirectory;
-use crate::following::fetch_session::PartitionKey;
-use crate::following::replica_fetcher::LogChanges;
-use crate::leading::append_completion::ProduceError;
-use crate::leading::append_queue::AppendQueue;
-use crate::leading::leader_state::LeaderState;
 use crate::partition::fetch_waiters::{FetchWaiter, FetchWaiters};
 use crate::partition::flushing::Flushes;
+use crate::partition::leading::append_completion::ProduceError;
+use crate::partition::leading::append_queue::AppendQueue;
+use crate::partition::leading::leader_state::LeaderState;
+use crate::replicating::fetch_session::PartitionKey;
+use crate::replicating::replica_fetcher::LogChanges;
 use crate::traffic::TopicTraffic;
 
 /// Why a partition cannot be read.

@@ -23,8 +23,8 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until};
 
-use crate::following::fetch_session::PartitionKey;
 use crate::partition::{Partition, PartitionError};
+use crate::replicating::fetch_session::PartitionKey;
 use crate::traffic::rate_limit::RateLimit;
 
 /// The bytes that a check or a repair passes between two looks at its rate.

@@ -2,6 +2,14 @@
 //!
 //! Only the metadata publisher changes the set. All other code reads an immutable map that is replaced as a whole.
 
+pub(crate) mod directory_description;
+pub(crate) mod log_reports;
+pub(crate) mod maintenance;
+pub(crate) mod next_record;
+pub(crate) mod out_of_sync;
+pub(crate) mod reported_directories;
+pub(crate) mod shutdown;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,23 +27,23 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::compaction::{CompactionSettings, Compactor};
 use crate::directories::current_directory::Directories;
-use crate::directories::directory_moves::DirectoryMoves;
 use crate::directories::hosted_directory::{HostedDirectory, SharedState};
-use crate::following::replica_fetcher::{FetcherSettings, ReplicaFetchers};
+use crate::directory_moves::DirectoryMoves;
 use crate::hosting::PendingPartitions;
-use crate::hosting::hosted_topics::{HostedTopic, HostedTopics};
 use crate::hosting::log_opening::found_folders::FoundFolders;
-use crate::leading::isr_changes::IsrChanges;
-use crate::leading::leader_state::FollowerFetch;
-use crate::leading::refused_batches::RefusedBatches;
-use crate::maintenance::{self, MaintenanceIntervals};
 use crate::partition::Partition;
-use crate::partition::log_ends::LogEnds;
+use crate::partition::leading::leader_state::FollowerFetch;
+use crate::partition::leading::refused_batches::RefusedBatches;
 use crate::peers::Peers;
-use crate::removal::compaction::{CompactionSettings, Compactor};
+use crate::replica_manager::maintenance::MaintenanceIntervals;
+use crate::replicas::hosted_topics::{HostedTopic, HostedTopics};
+use crate::replicas::log_ends::LogEnds;
+use crate::replicating::isr_changes::IsrChanges;
+use crate::replicating::replica_fetcher::{FetcherSettings, ReplicaFetchers};
+use crate::replicating::throttle::{Throttle, ThrottleSide};
 use crate::traffic::rate_limit::RateLimit;
-use crate::traffic::throttle::{Throttle, ThrottleSide};
 use crate::traffic::traffic_history::{ClientTraffic, TrafficHistory};
 use crate::traffic::{TopicCount, Traffic, TrafficTotals};
 

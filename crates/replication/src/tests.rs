@@ -37,10 +37,10 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::directories::hosted_directory::HostedDirectory;
-use crate::leading::append_completion::{AppendCompletion, AppendResult};
-use crate::leading::append_queue::RequiredAcks;
-use crate::leading::leader_state::{FollowerFetch, LeaderState, Leadership};
 use crate::partition::Partition;
+use crate::partition::leading::append_completion::{AppendCompletion, AppendResult};
+use crate::partition::leading::append_queue::RequiredAcks;
+use crate::partition::leading::leader_state::{FollowerFetch, LeaderState, Leadership};
 use crate::partition::role::Election;
 use crate::traffic::TopicTraffic;
 

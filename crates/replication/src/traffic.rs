@@ -1,7 +1,6 @@
 //! Counts the records that go through this broker, by topic.
 
 pub(crate) mod rate_limit;
-pub(crate) mod throttle;
 pub(crate) mod traffic_history;
 
 use std::collections::BTreeMap;

@@ -16,8 +16,8 @@ use dohle_seams::{Disk, DiskSpace, OffloadExt, reserve_bytes};
 
 use crate::directories::hosted_directory::{Checkpoint, HostedDirectory};
 use crate::directories::spare_space;
-use crate::leading::append_completion::ProduceError;
 use crate::partition::Partition;
+use crate::partition::leading::append_completion::ProduceError;
 use crate::replica_manager::ReplicaManager;
 
 /// The free space is read this often if nothing can use it up before.

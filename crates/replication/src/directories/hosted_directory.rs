@@ -17,9 +17,9 @@ use tokio::time::Instant;
 use crate::clocks::Clocks;
 use crate::directories::directory_pools::DirectoryPools;
 use crate::directories::disk_reserve::DiskReserve;
-use crate::leading::refused_batches::RefusedBatches;
+use crate::directories::set_aside::SetAsideRecords;
 use crate::partition::Partition;
-use crate::removal::set_aside::SetAsideRecords;
+use crate::partition::leading::refused_batches::RefusedBatches;
 use crate::repair::Repairs;
 
 /// While a shortage of space, open files or memory lasts, it is logged this often.

@@ -15,11 +15,11 @@ use dohle_model::{BrokerId, DirectoryId, Offset, TopicId, TopicPartition};
 use dohle_seams::{OffloadExt, without_path};
 
 use crate::directories::current_directory::ChosenDirectory;
+use crate::directories::folders::FolderRemoval;
 use crate::directories::hosted_directory::HostedDirectory;
-use crate::leading::record_source::{MirrorLeadership, RecordSource};
 use crate::partition::Partition;
 use crate::partition::evidence::OpeningMetadata;
-use crate::removal::folders::FolderRemoval;
+use crate::partition::leading::record_source::{MirrorLeadership, RecordSource};
 use crate::replica_manager::{ReplicaManager, StartError};
 
 /// A partition to host.

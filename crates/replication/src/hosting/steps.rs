@@ -12,13 +12,13 @@ use tokio::time::Instant;
 
 use super::{Phase, State, Steps};
 use crate::directories::current_directory::position_of;
+use crate::directories::folders::{FolderError, FolderRemoval, RemovedFolder};
 use crate::directories::hosted_directory::HostedDirectory;
-use crate::following::FollowedLeader;
 use crate::hosting::log_opening::{OpenResult, Placement};
-use crate::leading::leader_state::{LeaderState, Leadership};
+use crate::partition::following::FollowedLeader;
+use crate::partition::leading::leader_state::{LeaderState, Leadership};
 use crate::partition::role::Election;
 use crate::partition::{CloseReason, Partition};
-use crate::removal::folders::{FolderError, FolderRemoval, RemovedFolder};
 use crate::replica_manager::{ReplicaManager, SHORTAGE_DELAY, StartError};
 
 /// How long a log directory may take to say which partitions it has. Otherwise it gets no new ones.

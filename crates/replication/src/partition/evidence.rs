@@ -11,7 +11,7 @@ use dohle_model::{LeaderEpoch, Offset};
 
 use super::Partition;
 use crate::completeness::{Completeness, LogEvidence};
-use crate::following::FollowedLeader;
+use crate::partition::following::FollowedLeader;
 
 /// What the metadata says when a log is opened.
 #[derive(Clone, Copy, Debug)]

@@ -10,11 +10,11 @@ use dohle_protocol::mirrors::MirrorFailureCause;
 use dohle_protocol::record_batch::BatchHeader;
 use dohle_seams::OffloadExt;
 
-use crate::leading::leader_state::LeaderState;
-use crate::leading::record_source::{MirrorLeadership, RecordSource};
+use crate::partition::leading::leader_state::LeaderState;
+use crate::partition::leading::record_source::{MirrorLeadership, RecordSource};
 use crate::partition::locked_log::LockedLog;
+use crate::partition::removal::{Removal, RemovalError};
 use crate::partition::{Partition, PartitionError};
-use crate::removal::{Removal, RemovalError};
 use crate::replica_manager::SHORTAGE_DELAY;
 use crate::traffic::TopicCount;
 

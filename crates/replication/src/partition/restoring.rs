@@ -7,11 +7,11 @@ use dohle_log::{FollowError, LogState};
 use dohle_model::{LeaderEpoch, Offset};
 
 use crate::completeness::Completeness;
-use crate::leading::leader_state::LeaderState;
+use crate::partition::leading::leader_state::LeaderState;
 use crate::partition::locked_log::LockedLog;
+use crate::partition::removal::{Removal, RemovalError};
 use crate::partition::role::Role;
 use crate::partition::{Partition, PartitionError};
-use crate::removal::{Removal, RemovalError};
 
 /// Where the log of an elected replica begins again.
 #[derive(Clone, Debug)]

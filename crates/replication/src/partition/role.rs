@@ -15,10 +15,10 @@ use parking_lot::{
 use super::locked_log::LockedLog;
 use super::{CloseReason, Partition};
 use crate::completeness::{Conduct, Situation, conduct};
-use crate::following::{FollowedLeader, FollowerState};
-use crate::leading::append_queue::AbortedAppends;
-use crate::leading::leader_state::LeaderState;
-use crate::leading::record_source::RecordSource;
+use crate::partition::following::{FollowedLeader, FollowerState};
+use crate::partition::leading::append_queue::AbortedAppends;
+use crate::partition::leading::leader_state::LeaderState;
+use crate::partition::leading::record_source::RecordSource;
 
 /// How a leader was chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,10 +5,10 @@ use std::io;
 use dohle_log::{LogCut, LogSnapshot, LogState, PartitionLog, ReadError};
 use dohle_model::{LeaderEpoch, Offset};
 
-use crate::following::FollowingError;
+use crate::partition::following::FollowingError;
 use crate::partition::locked_log::LockedLog;
+use crate::partition::removal::{Removal, RemovalError};
 use crate::partition::{Partition, PartitionError};
-use crate::removal::{Removal, RemovalError};
 
 impl Partition {
     /// Whether the topic is tiered, and this broker has no bucket. The replica then neither leads nor follows: it could

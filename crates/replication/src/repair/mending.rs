@@ -22,7 +22,7 @@ use super::checking::on_disk;
 use super::sources::{Sources, Supply};
 use super::{Diagnosis, STEP_BYTES, pace};
 use crate::partition::Partition;
-use crate::removal::{Removal, RemovalError};
+use crate::partition::removal::{Removal, RemovalError};
 use crate::replica_manager::ReplicaManager;
 use crate::traffic::rate_limit::RateLimit;
 use crate::{AppendCompletion, RequiredAcks};

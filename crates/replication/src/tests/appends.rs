@@ -7,9 +7,9 @@ use dohle_model::{BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 use tokio::time::timeout;
 
 use super::{append, batch, end, fetched, fixture, lead, start_append};
-use crate::leading::append_completion::ProduceError;
-use crate::leading::append_queue::RequiredAcks;
 use crate::partition::fetch_waiters::{AwaitedEnd, FetchWaiter};
+use crate::partition::leading::append_completion::ProduceError;
+use crate::partition::leading::append_queue::RequiredAcks;
 
 #[tokio::test(start_paused = true)]
 async fn sole_replica_commits_appends_immediately() {

@@ -18,8 +18,8 @@ use super::manager::{
     FOLDERS, Metadata, folders_in, id, new_world, remove, seeded_world, set, start, start_without,
     topic, topic_in,
 };
-use crate::leading::append_queue::RequiredAcks;
 use crate::partition::Partition;
+use crate::partition::leading::append_queue::RequiredAcks;
 use crate::replica_manager::{ReplicaManager, UnopenedDirectory};
 
 fn directory_id(number: u8) -> DirectoryId {

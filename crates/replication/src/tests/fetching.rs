@@ -27,11 +27,11 @@ use tokio::time::{Instant, timeout};
 
 use super::leadership::{copied, follow};
 use super::{Fixture, end, fixture, open};
-use crate::following::replica_fetcher::{FetcherSettings, ReplicaFetchers};
 use crate::partition::Partition;
 use crate::peers::{PeerError, Peers};
+use crate::replicating::replica_fetcher::{FetcherSettings, ReplicaFetchers};
+use crate::replicating::throttle::{Throttle, ThrottleSide};
 use crate::traffic::TopicTraffic;
-use crate::traffic::throttle::{Throttle, ThrottleSide};
 
 pub(super) const LEADER: BrokerId = BrokerId(2);
 /// What the leader answers if it is asked for the end of its log.

@@ -17,8 +17,8 @@ use tokio::time::Instant;
 use super::manager::{Metadata, folders_in, id, new_world, remove, set, start, topic};
 use super::{append, batch, end, fixture, offloaded, open};
 use crate::directories::disk_reserve::DirectorySpace;
-use crate::leading::append_completion::AppendCompletion;
-use crate::leading::append_queue::RequiredAcks;
+use crate::partition::leading::append_completion::AppendCompletion;
+use crate::partition::leading::append_queue::RequiredAcks;
 use crate::replica_manager::ReplicaManager;
 
 const FIRST_SEGMENT: &str = "/data/orders-0/00000000000000000000.log";

@@ -28,8 +28,8 @@ use super::manager::{
 };
 use super::{append, start_append};
 use crate::directories::directory_pools::Fetcher;
-use crate::leading::append_queue::RequiredAcks;
 use crate::partition::Partition;
+use crate::partition::leading::append_queue::RequiredAcks;
 use crate::peers::{PeerError, Peers};
 use crate::replica_manager::ReplicaManager;
 

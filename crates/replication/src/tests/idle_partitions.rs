@@ -13,11 +13,11 @@ use tokio::time::{advance, timeout};
 use super::fetching::{LEADER, config, fetchers, next, response};
 use super::leadership::{copied, first_record, follow};
 use super::{fetched, fixture, lead, start_append};
-use crate::following::{FollowingError, LeaderBounds};
-use crate::leading::append_completion::AppendCompletion;
-use crate::leading::append_queue::RequiredAcks;
-use crate::leading::idle_partitions::IdlePartitions;
 use crate::partition::fetch_waiters::{AwaitedEnd, FetchWaiter};
+use crate::partition::following::{FollowingError, LeaderBounds};
+use crate::partition::leading::append_completion::AppendCompletion;
+use crate::partition::leading::append_queue::RequiredAcks;
+use crate::partition::leading::idle_partitions::IdlePartitions;
 use crate::partition::{CloseReason, Partition};
 
 const LAG_MAX: Duration = Duration::from_secs(30);

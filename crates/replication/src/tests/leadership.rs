@@ -11,11 +11,11 @@ use dohle_seams::OffloadExt;
 use dohle_seams::live::ThreadPool;
 
 use super::{append, batch, end, fetched, fixture, lead, start_append};
-use crate::following::{FetchedRecords, FollowedLeader, LeaderBounds};
-use crate::leading::append_completion::{AppendCompletion, ProduceError};
-use crate::leading::append_queue::RequiredAcks;
-use crate::leading::leader_state::FollowerFetch;
 use crate::partition::fetch_waiters::{AwaitedEnd, FetchWaiter};
+use crate::partition::following::{FetchedRecords, FollowedLeader, LeaderBounds};
+use crate::partition::leading::append_completion::{AppendCompletion, ProduceError};
+use crate::partition::leading::append_queue::RequiredAcks;
+use crate::partition::leading::leader_state::FollowerFetch;
 use crate::partition::{CloseReason, Partition, PartitionError};
 
 /// A batch of one record as it is in the log of a leader.

@@ -27,17 +27,17 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::append;
-use crate::directories::directory_description::DirectoryError;
-use crate::following::replica_fetcher::FetcherSettings;
-use crate::leading::append_completion::AppendCompletion;
-use crate::leading::append_queue::RequiredAcks;
-use crate::maintenance::MaintenanceIntervals;
+use crate::compaction::CompactionSettings;
 use crate::partition::PartitionError;
+use crate::partition::leading::append_completion::AppendCompletion;
+use crate::partition::leading::append_queue::RequiredAcks;
 use crate::peers::{PeerError, Peers};
-use crate::removal::compaction::CompactionSettings;
+use crate::replica_manager::directory_description::DirectoryError;
+use crate::replica_manager::maintenance::MaintenanceIntervals;
 use crate::replica_manager::{
     ReplicaManager, ReplicaManagerOptions, StartError, UnopenedDirectory,
 };
+use crate::replicating::replica_fetcher::FetcherSettings;
 
 /// The resource type of topics in a ConfigRecord.
 const TOPIC_RESOURCE: i8 = 2;

@@ -10,9 +10,9 @@ use dohle_protocol::transactions::TransactionCheck;
 use dohle_protocol::validation::ValidatedBatch;
 
 use super::manager::{Metadata, NoPeers, new_world, options, topic};
-use crate::leading::append_completion::AppendCompletion;
-use crate::leading::append_queue::RequiredAcks;
 use crate::partition::Partition;
+use crate::partition::leading::append_completion::AppendCompletion;
+use crate::partition::leading::append_queue::RequiredAcks;
 use crate::replica_manager::{ReplicaManager, ReplicaManagerOptions};
 
 /// Sends a producer's first batch, and returns whether the log had it already.

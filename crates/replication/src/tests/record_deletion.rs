@@ -8,9 +8,9 @@ use dohle_protocol::ErrorCode;
 use tokio::time::timeout;
 
 use super::{append, end, fetched, fixture, lead, offloaded};
-use crate::leading::append_queue::RequiredAcks;
-use crate::leading::record_deletion::DeleteRecordsError;
 use crate::partition::fetch_waiters::{AwaitedEnd, FetchWaiter};
+use crate::partition::leading::append_queue::RequiredAcks;
+use crate::partition::leading::record_deletion::DeleteRecordsError;
 use crate::partition::{CloseReason, PartitionError};
 
 fn none_is_live(_: BrokerId) -> bool {

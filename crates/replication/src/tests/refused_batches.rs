@@ -15,10 +15,10 @@ use tokio::time::advance;
 use super::leadership::follow;
 use super::manager::{FOLDERS, Metadata, id, new_world, start, topic};
 use super::{Fixture, fixture, lead};
-use crate::leading::append_completion::AppendCompletion;
-use crate::leading::append_queue::RequiredAcks;
-use crate::leading::refused_batches::RequestedTopic;
 use crate::partition::Partition;
+use crate::partition::leading::append_completion::AppendCompletion;
+use crate::partition::leading::append_queue::RequiredAcks;
+use crate::partition::leading::refused_batches::RequestedTopic;
 
 fn batch((id, epoch): (i64, i16), sequence: i32) -> ValidatedBatch {
     let mut builder = BatchBuilder::default().producer(id, epoch, sequence);

@@ -9,19 +9,21 @@ use bytes::Bytes;
 use dohle_config::TopicConfig;
 use dohle_log::LogState;
 use dohle_model::{LeaderEpoch, Offset};
+use dohle_protocol::compression::Compression;
 use dohle_protocol::messages::fetch_response::PartitionData;
+use dohle_protocol::record_batch::BatchBuilder;
+use dohle_protocol::transactions::TransactionCheck;
+use dohle_protocol::validation::ValidatedBatch;
 use dohle_seams::{Disk, OffloadExt};
 
 use super::fetching::{LEADER, config, fetchers, next, response};
 use super::leadership::{copied, follow};
 use super::manager::{Metadata, folders_in, new_world, remove, start, topic};
-use super::{
-    AppendCompletion, BatchBuilder, Compression, Fixture, TransactionCheck, ValidatedBatch, append,
-    end, fetched, fixture, lead,
-};
-use crate::following::{FetchedRecords, FollowedLeader, LeaderBounds};
-use crate::leading::append_queue::RequiredAcks;
-use crate::removal::{Removal, RemovalError};
+use super::{Fixture, append, end, fetched, fixture, lead};
+use crate::partition::following::{FetchedRecords, FollowedLeader, LeaderBounds};
+use crate::partition::leading::append_completion::AppendCompletion;
+use crate::partition::leading::append_queue::RequiredAcks;
+use crate::partition::removal::{Removal, RemovalError};
 
 /// A leader with ten records in four segments, of which six are committed.
 async fn leader() -> Fixture {

@@ -18,10 +18,10 @@ use tokio::time::{sleep, timeout};
 
 use super::fetching::{Asked, fetchers, response};
 use super::{Fixture, end, fetched, fixture, lead, open, seeded_fixture};
-use crate::following::FollowedLeader;
-use crate::following::replica_fetcher::ReplicaFetchers;
-use crate::leading::leader_state::DELETES_RETAINED_FOR;
 use crate::partition::Partition;
+use crate::partition::following::FollowedLeader;
+use crate::partition::leading::leader_state::DELETES_RETAINED_FOR;
+use crate::replicating::replica_fetcher::ReplicaFetchers;
 
 const RETENTION: Duration = Duration::from_secs(60);
 const COPY: &str = "/data/orders-0/resync";

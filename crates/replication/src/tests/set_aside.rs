@@ -15,10 +15,10 @@ use super::leadership::follow;
 use super::manager::{FOLDERS, Metadata, folders_in, new_world, remove, start, topic};
 use super::{Fixture, append, end, fetched, fixture, lead};
 use crate::directories::disk_reserve::DirectorySpace;
-use crate::following::{FetchedRecords, FollowedLeader, LeaderBounds};
-use crate::leading::append_queue::RequiredAcks;
+use crate::directories::set_aside::SetAsideRetention;
 use crate::partition::Partition;
-use crate::removal::set_aside::SetAsideRetention;
+use crate::partition::following::{FetchedRecords, FollowedLeader, LeaderBounds};
+use crate::partition::leading::append_queue::RequiredAcks;
 
 /// A log of ten records, of which a segment has three. They are long past their retention.
 async fn ten_records() -> Fixture {

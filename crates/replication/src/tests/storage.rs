@@ -11,8 +11,8 @@ use dohle_protocol::ErrorCode;
 use dohle_seams::Disk;
 
 use super::{append, end, fixture, lead, offloaded, open, seeded_fixture, start_append};
-use crate::leading::append_queue::RequiredAcks;
 use crate::partition::PartitionError;
+use crate::partition::leading::append_queue::RequiredAcks;
 
 #[tokio::test(start_paused = true)]
 async fn failed_write_takes_the_directory_offline_and_appends_nothing() {

@@ -7,7 +7,7 @@ use dohle_model::Offset;
 use dohle_protocol::ErrorCode;
 
 use super::{Fixture, append, fixture, start_append};
-use crate::leading::append_queue::RequiredAcks;
+use crate::partition::leading::append_queue::RequiredAcks;
 
 const MIB: u64 = 1 << 20;
 

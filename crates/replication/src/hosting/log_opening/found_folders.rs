@@ -10,10 +10,10 @@ use dohle_model::{TopicId, TopicName, TopicPartition};
 use dohle_seams::{Fault, OffloadExt};
 
 use super::{name_some, signed_metadata, was_placed_by};
-use crate::directories::directory_moves::interrupted::ReplacedFolder;
+use crate::directories::folders::FolderRemoval;
 use crate::directories::hosted_directory::HostedDirectory;
-use crate::removal::folders::FolderRemoval;
-use crate::removal::obsolete_copies::knows_all_topics;
+use crate::directory_moves::interrupted::ReplacedFolder;
+use crate::hosting::obsolete_copies::knows_all_topics;
 use crate::replica_manager::{ReplicaManager, StartError};
 
 /// What a start has found in the log directories.
