@@ -4,10 +4,11 @@
 //! What has expired by both this clock and the majority's may go, whichever of the two is right.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
+use dohle_metadata::Image;
 use dohle_model::BrokerId;
 use dohle_seams::WallClock;
 use futures_util::future::join_all;
@@ -15,9 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
-use crate::directories::hosted_directory::SharedState;
-use crate::partition::Partition;
-use crate::replica_manager::ReplicaManager;
+use crate::peers::Peers;
 
 /// A clock is far ahead or far behind beyond this, in milliseconds.
 const SKEW_MAX_MS: i64 = 5 * 60 * 1000;
@@ -30,8 +29,11 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 const ASKED_MAX: usize = 5;
 
 /// What this broker knows about the other clocks.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Clocks {
+    own: Arc<dyn WallClock>,
+    /// When the former run of this broker has last used a log directory, in milliseconds since 1970.
+    last_used_ms: Option<i64>,
     last: Mutex<Option<Comparison>>,
     /// The last time on which most clocks have agreed, this one counted. Producers read it, so it takes no lock.
     majority: ArcSwapOption<Reading>,
@@ -103,19 +105,46 @@ fn far_later(later_ms: i64, earlier_ms: i64) -> Option<Duration> {
 }
 
 impl Clocks {
-    /// By how much `now_ms` is ahead of most other brokers' clocks, if that is far.
-    fn lead_of(&self, now_ms: i64) -> Option<Duration> {
-        far_later(now_ms, (*self.last.lock())?.others?.now_ms())
+    pub(crate) fn new(own: Arc<dyn WallClock>, last_used_ms: Option<i64>) -> Self {
+        Self {
+            own,
+            last_used_ms,
+            last: Mutex::default(),
+            majority: ArcSwapOption::empty(),
+            comparing: tokio::sync::Mutex::default(),
+            is_outdated: AtomicBool::new(false),
+            has_change: Notify::new(),
+            first: OnceLock::new(),
+        }
     }
 
-    /// By how much `now_ms` is behind the clocks of most brokers, if that is far.
+    /// By how much this clock is ahead of most other brokers' clocks, if that is far.
+    pub(crate) fn lead(&self) -> Option<Duration> {
+        far_later(self.own.now_ms(), (*self.last.lock())?.others?.now_ms())
+    }
+
+    /// By how much this clock is behind the clocks of most brokers, if that is far.
+    pub(crate) fn lag(&self) -> Option<Duration> {
+        self.lag_of(self.own.now_ms())
+    }
+
     fn lag_of(&self, now_ms: i64) -> Option<Duration> {
         far_later(self.majority.load().as_ref()?.now_ms(), now_ms)
     }
 
-    /// The time by which state may expire while this clock shows `own_ms`. `None` if this clock is far ahead, and no
-    /// majority shows the right time.
-    fn expiry_time_ms(&self, own_ms: i64) -> Option<i64> {
+    /// Whether another broker has reported its time since the start of this one.
+    pub(crate) fn has_compared(&self) -> bool {
+        self.last.lock().is_some_and(|last| last.others.is_some())
+    }
+
+    /// Whether there are other brokers, and none of them has run since the start of this one.
+    pub(crate) fn awaits_others(&self) -> bool {
+        self.last.lock().is_some_and(|last| last.awaits_others)
+    }
+
+    /// The time by which state may expire. `None` if this clock is far ahead, and no majority shows the right time.
+    pub(crate) fn expiry_time_ms(&self) -> Option<i64> {
+        let own_ms = self.own.now_ms();
         let others_ms = self
             .last
             .lock()
@@ -128,6 +157,18 @@ impl Clocks {
             .map(|majority| majority.now_ms());
 
         expiry_time_of(own_ms, others_ms, majority_ms)
+    }
+
+    /// The latest time by which another broker may let records expire, while this one does so by `expiry_time_ms`. It
+    /// is ahead by at most half the retention, or even new records would have expired.
+    pub(crate) fn latest_expiry_time_ms(&self, expiry_time_ms: i64, retention_ms: i64) -> i64 {
+        let skew_ms = (retention_ms / 2).clamp(0, SKEW_MAX_MS);
+        self.corrected(expiry_time_ms).saturating_add(skew_ms)
+    }
+
+    /// The time for the timestamps of records: that of this clock, unless it is far behind most others.
+    pub(crate) fn timestamp_ms(&self) -> i64 {
+        self.corrected(self.own.now_ms())
     }
 
     pub(crate) fn corrected(&self, now_ms: i64) -> i64 {
@@ -155,73 +196,23 @@ impl Clocks {
             .max()
             .unwrap_or(now_ms)
     }
-}
 
-/// The clock of [`ReplicaManager::timestamp_ms`].
-#[derive(Debug)]
-struct TimestampClock {
-    own: Arc<dyn WallClock>,
-    shared: Arc<SharedState>,
-}
-
-impl WallClock for TimestampClock {
-    fn now_ms(&self) -> i64 {
-        self.shared.clocks.corrected(self.own.now_ms())
-    }
-}
-
-/// The earliest time that may be right. A clock that is behind shows that time itself.
-fn expiry_time_of(own_ms: i64, others_ms: Option<i64>, majority_ms: Option<i64>) -> Option<i64> {
-    let Some(others_ms) = others_ms.filter(|others_ms| far_later(own_ms, *others_ms).is_some())
-    else {
-        return Some(own_ms);
-    };
-
-    // The last majority may have included this clock, and have been corrected since.
-    majority_ms.map(|majority_ms| majority_ms.min(others_ms))
-}
-
-/// The time with which more than half of the given ones agree, if there are several.
-fn majority_of(times_ms: &[i64]) -> Option<i64> {
-    let median_ms = upper_median(times_ms.to_vec())?;
-    let count = times_ms
-        .iter()
-        .filter(|time_ms| agree(**time_ms, median_ms))
-        .count();
-    (count >= 2 && 2 * count > times_ms.len()).then_some(median_ms)
-}
-
-/// The time that more than half of the given ones do not exceed.
-fn upper_median(mut times_ms: Vec<i64>) -> Option<i64> {
-    times_ms.sort_unstable();
-    times_ms.get(times_ms.len() / 2).copied()
-}
-
-/// Keeps the comparison current until the manager is dropped.
-pub(crate) async fn run(manager: Weak<ReplicaManager>) {
-    while let Some(manager) = manager.upgrade() {
-        manager.compare_clocks().await;
-        let shared = Arc::clone(manager.shared());
-        drop(manager);
-        let _ = timeout(COMPARISON_CHECK, shared.clocks.has_change.notified()).await;
-    }
-}
-
-impl ReplicaManager {
     /// Asks other brokers for their time, unless that was done just now. This has to precede each deletion by time.
-    pub async fn compare_clocks(&self) {
-        let clocks = &self.shared().clocks;
-        let clock = &self.environment().clock;
-        let _comparing = clocks.comparing.lock().await;
+    pub(crate) async fn compare(
+        &self,
+        own: BrokerId,
+        peers: &dyn Peers,
+        newest_image: impl FnOnce() -> Arc<Image>,
+    ) {
+        let _comparing = self.comparing.lock().await;
 
-        let last = *clocks.last.lock();
-        let is_outdated = clocks.is_outdated.swap(false, Ordering::Relaxed);
-        if !is_outdated && last.is_some_and(|last| last.is_current(clock.now_ms())) {
+        let last = *self.last.lock();
+        let is_outdated = self.is_outdated.swap(false, Ordering::Relaxed);
+        if !is_outdated && last.is_some_and(|last| last.is_current(self.own.now_ms())) {
             return;
         }
 
-        let image = self.newest_image();
-        let own = self.node_id();
+        let image = newest_image();
         let mut others: Vec<BrokerId> = image
             .brokers()
             .map(|broker| broker.id)
@@ -239,7 +230,7 @@ impl ReplicaManager {
         let asked = others
             .into_iter()
             .take(ASKED_MAX)
-            .map(|id| self.peers().time_ms(id, deadline));
+            .map(|id| peers.time_ms(id, deadline));
         let mut times_ms: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
 
         let answered = upper_median(times_ms.clone()).map(Reading::of);
@@ -249,23 +240,22 @@ impl ReplicaManager {
             answered.or(last.and_then(|last| last.others))
         };
 
-        let own = Reading::of(clock.now_ms());
+        let own = Reading::of(self.own.now_ms());
         times_ms.push(own.time_ms);
         let majority = majority_of(&times_ms);
         if majority.is_some() || is_alone {
-            clocks
-                .majority
+            self.majority
                 .store(majority.map(|time_ms| Arc::new(Reading::of(time_ms))));
         }
 
         if majority.is_none() && times_ms.len() < asked_count + 1 {
             // A broker that is still starting may tip the balance.
-            clocks.is_outdated.store(true, Ordering::Relaxed);
+            self.is_outdated.store(true, Ordering::Relaxed);
         }
 
         let awaits_others = are_all_down && others.is_none();
         let said = last.map_or(Verdict::Right, |last| last.verdict);
-        *clocks.last.lock() = Some(Comparison {
+        *self.last.lock() = Some(Comparison {
             own,
             others,
             awaits_others,
@@ -273,10 +263,10 @@ impl ReplicaManager {
         });
 
         // When a whole cluster starts, one broker is the first.
-        let first = clocks.first.get_or_init(|| self.first_reading());
+        let first = self.first.get_or_init(|| self.first_reading());
         let has_waited = first.at.elapsed() >= COMPARISON_CHECK;
-        let verdict = self.report_clock(said, awaits_others && has_waited);
-        *clocks.last.lock() = Some(Comparison {
+        let verdict = self.report(said, awaits_others && has_waited);
+        *self.last.lock() = Some(Comparison {
             own,
             others,
             awaits_others,
@@ -285,25 +275,27 @@ impl ReplicaManager {
     }
 
     fn first_reading(&self) -> Reading {
-        let used_ms = self
-            .directories()
-            .iter()
-            .filter_map(|directory| directory.log_directory().last_used_ms());
-        Reading::of(used_ms.fold(self.environment().clock.now_ms(), i64::max))
+        let now_ms = self.own.now_ms();
+        Reading::of(
+            self.last_used_ms
+                .map_or(now_ms, |used_ms| used_ms.max(now_ms)),
+        )
     }
 
-    /// Compares the clocks in the background, because a broker has come or gone.
-    pub(crate) fn compare_clocks_again(&self) {
-        self.shared()
-            .clocks
-            .is_outdated
-            .store(true, Ordering::Relaxed);
-        self.shared().clocks.has_change.notify_one();
+    /// Has the clocks compared in the background, because a broker has come or gone.
+    pub(crate) fn compare_again(&self) {
+        self.is_outdated.store(true, Ordering::Relaxed);
+        self.has_change.notify_one();
+    }
+
+    /// Waits until the last comparison may no longer hold.
+    pub(crate) async fn next_check(&self) {
+        let _ = timeout(COMPARISON_CHECK, self.has_change.notified()).await;
     }
 
     /// Logs what the last comparison has shown, unless that was `said` already.
-    fn report_clock(&self, said: Verdict, is_unknown: bool) -> Verdict {
-        let (verdict, distance) = match (self.clock_lead(), self.clock_lag()) {
+    fn report(&self, said: Verdict, is_unknown: bool) -> Verdict {
+        let (verdict, distance) = match (self.lead(), self.lag()) {
             (Some(lead), _) => (Verdict::Ahead, lead),
             (None, Some(lag)) => (Verdict::Behind, lag),
             (None, None) if is_unknown => (Verdict::Unknown, Duration::ZERO),
@@ -336,95 +328,54 @@ impl ReplicaManager {
         verdict
     }
 
-    /// The time for the timestamps of records, in milliseconds since 1970: the time of this broker's clock, unless that
-    /// is far behind most others.
-    #[must_use]
-    pub fn timestamp_ms(&self) -> i64 {
-        self.shared()
-            .clocks
-            .corrected(self.environment().clock.now_ms())
-    }
-
-    /// A clock that shows [`Self::timestamp_ms`].
-    #[must_use]
-    pub fn timestamp_clock(&self) -> Arc<dyn WallClock> {
-        Arc::new(TimestampClock {
-            own: Arc::clone(&self.environment().clock),
-            shared: Arc::clone(self.shared()),
-        })
-    }
-
-    /// By how much this broker's clock is behind most other brokers', if it uses their time instead.
-    #[must_use]
-    pub fn clock_lag(&self) -> Option<Duration> {
-        self.shared()
-            .clocks
-            .lag_of(self.environment().clock.now_ms())
-    }
-
-    /// By how much this broker's clock is ahead of most other brokers', if that is so far that it is not trusted.
-    #[must_use]
-    pub fn clock_lead(&self) -> Option<Duration> {
-        self.shared()
-            .clocks
-            .lead_of(self.environment().clock.now_ms())
-    }
-
-    /// The time by which state may expire, in milliseconds since 1970: the time of this broker's clock, or the
-    /// majority's if this clock is far ahead. `None` if it is far ahead, and no majority of the clocks agrees. It
-    /// relies on the last [`Self::compare_clocks`].
-    #[must_use]
-    pub fn expiry_time_ms(&self) -> Option<i64> {
-        self.shared()
-            .clocks
-            .expiry_time_ms(self.environment().clock.now_ms())
-    }
-}
-
-impl Partition {
-    /// Like [`ReplicaManager::expiry_time_ms`], for the records of this partition. Also `None` while the partition has
-    /// other replicas, and no other broker has run since the start of this one.
-    #[must_use]
-    pub fn expiry_time_ms(&self) -> Option<i64> {
-        let clocks = &self.directory().shared.clocks;
-        let awaits_others = clocks.last.lock().is_some_and(|last| last.awaits_others);
-        if awaits_others && !self.is_sole_replica.load(Ordering::Relaxed) {
-            return None;
-        }
-
-        clocks.expiry_time_ms(self.environment.clock.now_ms())
-    }
-
-    /// Whether another broker has reported its time since the start of this one.
-    pub(crate) fn has_compared_clocks(&self) -> bool {
-        let last = self.directory().shared.clocks.last.lock();
-        last.is_some_and(|last| last.others.is_some())
-    }
-
     /// Behaves as if the other brokers had just reported the time of this clock.
     #[cfg(test)]
-    pub(crate) fn confirm_clock(&self) {
-        let own = Reading::of(self.environment.clock.now_ms());
-        *self.directory().shared.clocks.last.lock() = Some(Comparison {
+    pub(crate) fn confirm(&self) {
+        let own = Reading::of(self.own.now_ms());
+        *self.last.lock() = Some(Comparison {
             own,
             others: Some(own),
             awaits_others: false,
             verdict: Verdict::Right,
         });
     }
+}
 
-    /// The latest time by which another broker may let records expire, in milliseconds since 1970. `None` if
-    /// [`Self::expiry_time_ms`] is. It is ahead by at most half the retention, or even new records would have expired.
-    pub(crate) fn latest_expiry_time_ms(&self) -> Option<i64> {
-        let majority_ms = self
-            .directory()
-            .shared
-            .clocks
-            .corrected(self.expiry_time_ms()?);
-        let skew_ms = (self.config().retention_ms / 2).clamp(0, SKEW_MAX_MS);
+/// A clock that shows [`Clocks::timestamp_ms`].
+#[derive(Debug)]
+pub(crate) struct TimestampClock(pub(crate) Arc<Clocks>);
 
-        Some(majority_ms.saturating_add(skew_ms))
+impl WallClock for TimestampClock {
+    fn now_ms(&self) -> i64 {
+        self.0.timestamp_ms()
     }
+}
+
+/// The earliest time that may be right. A clock that is behind shows that time itself.
+fn expiry_time_of(own_ms: i64, others_ms: Option<i64>, majority_ms: Option<i64>) -> Option<i64> {
+    let Some(others_ms) = others_ms.filter(|others_ms| far_later(own_ms, *others_ms).is_some())
+    else {
+        return Some(own_ms);
+    };
+
+    // The last majority may have included this clock, and have been corrected since.
+    majority_ms.map(|majority_ms| majority_ms.min(others_ms))
+}
+
+/// The time with which more than half of the given ones agree, if there are several.
+fn majority_of(times_ms: &[i64]) -> Option<i64> {
+    let median_ms = upper_median(times_ms.to_vec())?;
+    let count = times_ms
+        .iter()
+        .filter(|time_ms| agree(**time_ms, median_ms))
+        .count();
+    (count >= 2 && 2 * count > times_ms.len()).then_some(median_ms)
+}
+
+/// The time that more than half of the given ones do not exceed.
+fn upper_median(mut times_ms: Vec<i64>) -> Option<i64> {
+    times_ms.sort_unstable();
+    times_ms.get(times_ms.len() / 2).copied()
 }
 
 #[cfg(test)]

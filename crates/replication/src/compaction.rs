@@ -475,7 +475,7 @@ impl Partition {
             return Ok(None);
         }
 
-        let clocks = &self.directory().shared.clocks;
+        let clocks = &self.shared.clocks;
         let now_ms = expiry_time_ms.unwrap_or_else(|| clocks.corrected(own_ms));
         let stable_end = self.reader().compactable_end(self.last_stable_offset());
         self.flush_log()?;

@@ -34,12 +34,13 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::directories::SHORTAGE_DELAY;
 use crate::directories::folders::{FolderError, FolderRemoval, RemovedFolder};
 use crate::directories::hosted_directory::{Checkpoint, HostedDirectory};
 use crate::partition::Partition;
 use crate::partition::removal::partial_change;
+use crate::replica_manager::ReplicaManager;
 use crate::replica_manager::directory_description::ReplicaDescription;
-use crate::replica_manager::{ReplicaManager, SHORTAGE_DELAY};
 use crate::traffic::rate_limit::RateLimit;
 
 /// How much is copied at a time.
@@ -551,7 +552,7 @@ impl ReplicaManager {
             .config()
             .file_delete_delay_ms
             .max(OLD_FOLDER_KEPT_MS);
-        self.delete_folders_later(&from, vec![old_folder], delay_ms);
+        from.delete_folders_later(self.environment(), vec![old_folder], delay_ms);
 
         tracing::info!(
             topic_partition = %partition.topic_partition(),
@@ -684,8 +685,13 @@ impl ReplicaManager {
         }
 
         let removal = FolderRemoval::AbandonedMove { unique: &it.unique };
-        match self.remove_folder(&it.target, topic_partition, removal) {
-            Ok(folder) => self.delete_folders_later(&it.target, vec![folder], 0),
+        match it
+            .target
+            .remove_folder(self.environment(), topic_partition, removal)
+        {
+            Ok(folder) => it
+                .target
+                .delete_folders_later(self.environment(), vec![folder], 0),
             Err(FolderError::Storage(error)) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => {
                 tracing::warn!(%topic_partition, %to, %error, "cannot remove the copy of a replica yet")
@@ -710,7 +716,7 @@ impl ReplicaManager {
             successor: copy.path(),
             unique: Some(&it.unique),
         };
-        let old_folder = match self.remove_folder(source, topic_partition, removal) {
+        let old_folder = match source.remove_folder(self.environment(), topic_partition, removal) {
             Ok(folder) => folder,
             Err(FolderError::Storage(error)) => return Err(MoveError::Source(error)),
             Err(refusal) => return Err(MoveError::Target(refusal.into())),

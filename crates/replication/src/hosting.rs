@@ -28,7 +28,6 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::timeout;
 
-use crate::directories::current_directory::position_of;
 use crate::hosting::log_opening::Placement;
 use crate::partition::leading::record_source::{MirrorLeadership, RecordSource};
 use crate::partition::{CloseReason, Partition};
@@ -205,7 +204,7 @@ impl ReplicaManager {
         );
         let mut touched_brokers = delta.touched.brokers();
         if touched_brokers.any(|id| before.is_active(id) != delta.to.is_active(id)) {
-            self.compare_clocks_again();
+            self.shared().clocks.compare_again();
         }
 
         let gone_brokers = delta
@@ -538,9 +537,8 @@ impl ReplicaManager {
     ) {
         let mut state = self.hosting().state.lock();
         let hosted = self.hosted().load();
-        let position = |partition: &Arc<Partition>| {
-            position_of(self.shared_directories(), partition.directory())
-        };
+        let position =
+            |partition: &Arc<Partition>| self.shared().position_of(partition.directory());
 
         let mut late = Vec::new();
         for (topic_partition, done) in reached {

@@ -65,7 +65,8 @@ mod traffic;
 
 pub use compaction::{CompactionFigures, CompactionSettings};
 pub use completeness::{Completeness, Conduct, Situation, Wait, conduct};
-pub use directories::directory_pools::{DirectoryPools, Fetcher, run_by_directory, run_for_topics};
+pub use directories::UnopenedDirectory;
+pub use directories::directory_pools::{DirectoryPools, Fetcher};
 pub use directories::disk_reserve::DirectorySpace;
 pub use directories::hosted_directory::HostedDirectory;
 pub use directories::set_aside::{SetAsideRetention, SetAsideSizes};
@@ -84,10 +85,9 @@ pub use partition::leading::record_deletion::DeleteRecordsError;
 pub use partition::leading::record_source::ReadOnly;
 pub use partition::leading::refused_batches::RequestedTopic;
 pub use partition::mirroring::{MirrorError, MirrorPosition, MirrorProgress};
-
 pub use partition::removal::{ForbiddenRemoval, Removal, RemovalError};
 pub use partition::restoring::RestoredStart;
-pub use partition::{Partition, PartitionError};
+pub use partition::{Partition, PartitionError, PartitionKey};
 pub use peers::{PeerError, Peers};
 pub use repair::RepairSettings;
 pub use repair::reporting::{AcceptLossError, DamageReport, Prospect};
@@ -100,10 +100,10 @@ pub use replica_manager::next_record::NextRecord;
 pub use replica_manager::out_of_sync::OutOfSyncReplica;
 pub use replica_manager::{
     IsCordoned, ReplicaManager, ReplicaManagerOptions, ResolveTopicConfig, StartError,
-    UnopenedDirectory,
 };
+pub use replicas::by_directory::{run_by_directory, run_for_topics};
 pub use replicas::hosted_topics::HostedTopic;
-pub use replicating::fetch_session::{FetchSession, PartitionKey};
+pub use replicating::fetch_session::FetchSession;
 pub use replicating::replica_fetcher::FetcherSettings;
 pub use replicating::throttle::Throttle;
 pub use traffic::rate_limit::RateLimit;

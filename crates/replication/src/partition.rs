@@ -18,10 +18,12 @@ pub(crate) mod offsets;
 pub(crate) mod removal;
 pub(crate) mod restoring;
 pub(crate) mod role;
+pub(crate) mod shared_state;
 pub(crate) mod tiering;
 
 use std::fmt::Display;
 use std::io;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -35,23 +37,25 @@ use dohle_model::{
 use dohle_protocol::ErrorCode;
 use dohle_protocol::record_batch::BatchHeader;
 use dohle_protocol::transactions::TransactionCheck;
-use dohle_seams::{Environment, Fault, with_path};
+use dohle_seams::{Environment, Fault, with_path, without_path};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 
 use self::evidence::OpeningEvidence;
 use self::locked_log::LockedLog;
 use self::offsets::PartitionOffsets;
 use self::role::Role;
-use crate::directories::current_directory::{self, ChosenDirectory, Directories};
 use crate::directories::hosted_directory::HostedDirectory;
 use crate::partition::fetch_waiters::{FetchWaiter, FetchWaiters};
 use crate::partition::flushing::Flushes;
 use crate::partition::leading::append_completion::ProduceError;
 use crate::partition::leading::append_queue::AppendQueue;
 use crate::partition::leading::leader_state::LeaderState;
-use crate::replicating::fetch_session::PartitionKey;
+use crate::partition::shared_state::SharedState;
 use crate::replicating::replica_fetcher::LogChanges;
 use crate::traffic::TopicTraffic;
+
+/// A partition of a topic.
+pub type PartitionKey = (TopicId, PartitionIndex);
 
 /// Why a partition cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -121,7 +125,7 @@ pub struct Partition {
     pub(crate) this: Weak<Self>,
     topic_partition: TopicPartition,
     pub(crate) environment: Arc<Environment>,
-    directories: Directories,
+    pub(crate) shared: Arc<SharedState>,
     /// The position of the current log directory. It changes under the log's lock.
     directory_at: AtomicU16,
     config: ArcSwap<TopicConfig>,
@@ -170,22 +174,18 @@ impl Partition {
         config: Arc<TopicConfig>,
         log: PartitionLog,
         high_watermark: Offset,
-        directory: impl Into<ChosenDirectory>,
+        directory: &Arc<HostedDirectory>,
         traffic: Arc<TopicTraffic>,
-        environment: Arc<Environment>,
+        shared: Arc<SharedState>,
     ) -> Arc<Self> {
         let offsets = PartitionOffsets::new(log.reader(), high_watermark);
-        let ChosenDirectory {
-            all: directories,
-            at,
-        } = directory.into();
 
         Arc::new_cyclic(|weak| Self {
             this: weak.clone(),
             topic_partition,
-            environment,
-            directories,
-            directory_at: AtomicU16::new(at),
+            environment: Arc::clone(&shared.environment),
+            directory_at: AtomicU16::new(shared.position_of(directory)),
+            shared,
             config: ArcSwap::new(config),
             offsets,
             traffic,
@@ -239,20 +239,13 @@ impl Partition {
     /// The log directory that holds the partition. It changes when the replica moves.
     #[must_use]
     pub fn directory(&self) -> &Arc<HostedDirectory> {
-        &self.directories[usize::from(self.directory_at.load(Ordering::Acquire))]
+        &self.shared.directories[usize::from(self.directory_at.load(Ordering::Acquire))]
     }
 
     /// Whether the broker has other log directories than this partition's.
     #[must_use]
     pub fn has_other_directories(&self) -> bool {
-        self.directories.len() > 1
-    }
-
-    /// Whether followers wait for space in any working log directory of the broker.
-    pub(crate) fn has_directory_without_space(&self) -> bool {
-        self.directories
-            .iter()
-            .any(|it| it.reserve().stops_followers() && it.failure().is_none())
+        self.shared.directories.len() > 1
     }
 
     /// Runs work on this partition's files that is usually quick, see
@@ -263,10 +256,8 @@ impl Partition {
 
     /// Records that the log is in another directory.
     pub(crate) fn set_directory(&self, directory: &Arc<HostedDirectory>) {
-        self.directory_at.store(
-            current_directory::position_of(&self.directories, directory),
-            Ordering::Release,
-        );
+        self.directory_at
+            .store(self.shared.position_of(directory), Ordering::Release);
         directory.high_watermark_moved();
     }
 
@@ -466,9 +457,7 @@ impl Partition {
             return self.why_not_leading();
         }
 
-        if let Some(former) =
-            current_directory::other_with(&self.directories, self.directory(), path)
-        {
+        if let Some(former) = self.shared.other_directory_with(self.directory(), path) {
             // The log has moved, and is not affected.
             if Fault::of(source) == Fault::Disk {
                 former.fail(source);
@@ -477,7 +466,7 @@ impl Partition {
         }
 
         if Fault::of(source) != Fault::Shortage {
-            self.directory().report_unreadable(self, path, source);
+            report_unreadable(self, path, source);
         }
 
         if Fault::of(source) != Fault::File {
@@ -666,5 +655,46 @@ impl Partition {
     /// marks it, too. The role must not be locked.
     pub(crate) fn mark(&self) {
         self.fetch_waiters.mark(self.key());
+    }
+
+    /// Whether this replica cannot take over records of others until the disk has room. Internal topics may use the
+    /// reserve: without them, groups and transactions would stop.
+    #[must_use]
+    pub fn waits_for_space(&self) -> bool {
+        let reserve = self.directory().reserve();
+        if self.topic_partition().topic.is_internal() {
+            reserve.is_used_up()
+        } else {
+            reserve.is_short()
+        }
+    }
+}
+
+/// Logs that a segment cannot be read, and has it checked: once, however many readers ask for it.
+fn report_unreadable(partition: &Partition, file: &Path, error: &io::Error) {
+    if !partition.directory().note_unreadable(file) {
+        return;
+    }
+
+    let base_offset = file
+        .file_stem()
+        .and_then(|name| name.to_str()?.parse().ok());
+    if let Some(base_offset) = base_offset {
+        partition.suspect_damage(Offset(base_offset));
+    }
+
+    let topic_partition = partition.topic_partition();
+    let file = file.display();
+    let error = without_path(error);
+    if Fault::of(error) == Fault::File {
+        tracing::error!(
+            %topic_partition,
+            %file,
+            %error,
+            "cannot read a segment: its file is missing or damaged, the disk works; consumers receive CORRUPT_MESSAGE \
+             for its records"
+        );
+    } else {
+        tracing::error!(%topic_partition, %file, %error, "cannot read a segment: the disk failed");
     }
 }

@@ -23,8 +23,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until};
 
-use crate::partition::{Partition, PartitionError};
-use crate::replicating::fetch_session::PartitionKey;
+use crate::partition::{Partition, PartitionError, PartitionKey};
 use crate::traffic::rate_limit::RateLimit;
 
 /// The bytes that a check or a repair passes between two looks at its rate.
@@ -103,7 +102,7 @@ struct CheckRequest {
 
 impl Partition {
     fn repairs(&self) -> &Repairs {
-        &self.directory().shared.repairs
+        &self.shared.repairs
     }
 
     /// Has the segments with these offsets checked at once.

@@ -21,21 +21,23 @@ use dohle_config::{ServerConfig, TopicConfig};
 use dohle_log::{LogDirectory, LogError, OpenFiles, ProducerBudget};
 use dohle_metadata::Image;
 use dohle_model::{BrokerEpoch, BrokerId, DirectoryId, TopicId, TopicName, TopicPartition};
-use dohle_seams::{Environment, Fault};
+use dohle_seams::{Environment, Fault, WallClock};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::clocks::TimestampClock;
 use crate::compaction::{CompactionSettings, Compactor};
-use crate::directories::current_directory::Directories;
-use crate::directories::hosted_directory::{HostedDirectory, SharedState};
+use crate::directories::UnopenedDirectory;
+use crate::directories::hosted_directory::HostedDirectory;
 use crate::directory_moves::DirectoryMoves;
 use crate::hosting::PendingPartitions;
 use crate::hosting::log_opening::found_folders::FoundFolders;
 use crate::partition::Partition;
 use crate::partition::leading::leader_state::FollowerFetch;
 use crate::partition::leading::refused_batches::RefusedBatches;
+use crate::partition::shared_state::SharedState;
 use crate::peers::Peers;
 use crate::replica_manager::maintenance::MaintenanceIntervals;
 use crate::replicas::hosted_topics::{HostedTopic, HostedTopics};
@@ -52,9 +54,6 @@ pub type ResolveTopicConfig = dyn Fn(&BTreeMap<String, String>) -> TopicConfig +
 
 /// Whether the log directory configured with this path accepts no new partitions (KIP-1066).
 pub type IsCordoned = dyn Fn(&Path) -> bool + Send + Sync;
-
-/// The delay before work is repeated that failed for lack of open files or memory.
-pub(crate) const SHORTAGE_DELAY: Duration = Duration::from_millis(100);
 
 /// Everything that the replica manager needs from the node.
 pub struct ReplicaManagerOptions {
@@ -92,17 +91,6 @@ pub struct ReplicaManagerOptions {
     pub compaction: CompactionSettings,
     /// How often the maintenance jobs run.
     pub maintenance: MaintenanceIntervals,
-}
-
-/// A log directory that could not be opened.
-#[derive(Clone, Debug)]
-pub struct UnopenedDirectory {
-    /// The directory's position among all configured directories.
-    pub position: usize,
-    /// The path as configured.
-    pub path: PathBuf,
-    /// Why the directory could not be opened.
-    pub reason: Arc<str>,
 }
 
 /// Why a partition could not be hosted.
@@ -196,7 +184,6 @@ pub struct ReplicaManager {
     node_id: BrokerId,
     environment: Arc<Environment>,
     open_files: Arc<OpenFiles>,
-    directories: Directories,
     moves: DirectoryMoves,
     unopened_directories: Vec<UnopenedDirectory>,
     failures: watch::Receiver<usize>,
@@ -246,18 +233,17 @@ impl ReplicaManager {
     ) -> Result<Arc<Self>, StartError> {
         let (failures, failed) = watch::channel(0);
         let environment = Arc::new(options.environment);
-        let shared = Arc::default();
+
         let host = |directory| {
             HostedDirectory::new(
                 directory,
                 options.reserve_bytes_max,
                 failures.clone(),
-                Arc::clone(&shared),
                 &*environment.offload,
             )
         };
-        let directories: Directories =
-            Arc::new(options.directories.into_iter().map(host).collect());
+        let directories = options.directories.into_iter().map(host).collect();
+        let shared = SharedState::new(Arc::clone(&environment), directories);
 
         let offload = Arc::clone(&environment.offload);
         let peers = options.peers;
@@ -288,10 +274,9 @@ impl ReplicaManager {
             environment,
             moves: DirectoryMoves::new(
                 RateLimit::new(options.throttle_window),
-                directories.len(),
+                shared.directories.len(),
                 &*offload,
             ),
-            directories,
             unopened_directories: options.unopened_directories,
             failures: failed.clone(),
             resolve_topic_config: options.resolve_topic_config,
@@ -560,11 +545,7 @@ impl ReplicaManager {
     /// The log directories, including failed ones.
     #[must_use]
     pub fn directories(&self) -> &[Arc<HostedDirectory>] {
-        &self.directories
-    }
-
-    pub(crate) fn shared_directories(&self) -> &Directories {
-        &self.directories
+        &self.shared.directories
     }
 
     /// The log directories that could not be opened.
@@ -583,6 +564,7 @@ impl ReplicaManager {
     #[must_use]
     pub fn offline_directories(&self) -> Vec<DirectoryId> {
         let failed = self
+            .shared
             .directories
             .iter()
             .filter(|directory| directory.failure().is_some());
@@ -599,6 +581,7 @@ impl ReplicaManager {
     #[must_use]
     pub fn cordoned_directories(&self) -> Vec<DirectoryId> {
         let cordoned = self
+            .shared
             .directories
             .iter()
             .filter(|directory| self.is_cordoned(directory));
@@ -627,5 +610,46 @@ impl ReplicaManager {
             .into_iter()
             .flat_map(|topic| topic.partitions().cloned())
             .collect()
+    }
+
+    /// Asks other brokers for their time, unless that was done just now. This has to precede each deletion by time.
+    pub async fn compare_clocks(&self) {
+        let clocks = &self.shared.clocks;
+        clocks
+            .compare(self.node_id, &*self.peers, || self.newest_image())
+            .await;
+    }
+
+    /// The time for the timestamps of records, in milliseconds since 1970: the time of this broker's clock, unless that
+    /// is far behind most others.
+    #[must_use]
+    pub fn timestamp_ms(&self) -> i64 {
+        self.shared().clocks.timestamp_ms()
+    }
+
+    /// A clock that shows [`Self::timestamp_ms`].
+    #[must_use]
+    pub fn timestamp_clock(&self) -> Arc<dyn WallClock> {
+        Arc::new(TimestampClock(Arc::clone(&self.shared().clocks)))
+    }
+
+    /// By how much this broker's clock is behind most other brokers', if it uses their time instead.
+    #[must_use]
+    pub fn clock_lag(&self) -> Option<Duration> {
+        self.shared().clocks.lag()
+    }
+
+    /// By how much this broker's clock is ahead of most other brokers', if that is so far that it is not trusted.
+    #[must_use]
+    pub fn clock_lead(&self) -> Option<Duration> {
+        self.shared().clocks.lead()
+    }
+
+    /// The time by which state may expire, in milliseconds since 1970: the time of this broker's clock, or the
+    /// majority's if this clock is far ahead. `None` if it is far ahead, and no majority of the clocks agrees. It
+    /// relies on the last [`Self::compare_clocks`].
+    #[must_use]
+    pub fn expiry_time_ms(&self) -> Option<i64> {
+        self.shared().clocks.expiry_time_ms()
     }
 }

@@ -42,6 +42,7 @@ use crate::partition::leading::append_completion::{AppendCompletion, AppendResul
 use crate::partition::leading::append_queue::RequiredAcks;
 use crate::partition::leading::leader_state::{FollowerFetch, LeaderState, Leadership};
 use crate::partition::role::Election;
+use crate::partition::shared_state::SharedState;
 use crate::traffic::TopicTraffic;
 
 const DIRECTORY: &str = "/data";
@@ -51,6 +52,7 @@ pub(crate) struct Fixture {
     pub(crate) disk: Arc<SimulatedDisk>,
     pub(crate) environment: Environment,
     pub(crate) directory: Arc<HostedDirectory>,
+    pub(crate) shared: Arc<SharedState>,
     pub(crate) failures: watch::Receiver<usize>,
     pub(crate) partition: Arc<Partition>,
 }
@@ -112,22 +114,17 @@ pub(crate) fn open(
 
     let high_watermark = log_directory.high_watermark(&topic_partition());
 
-    let directory = HostedDirectory::new(
-        log_directory,
-        u64::MAX,
-        sender,
-        Arc::default(),
-        &*environment.offload,
-    );
+    let directory = HostedDirectory::new(log_directory, u64::MAX, sender, &*environment.offload);
+    let shared = SharedState::new(Arc::new(environment.clone()), vec![Arc::clone(&directory)]);
 
     let partition = Partition::new(
         topic_partition(),
         config,
         log,
         high_watermark,
-        Arc::clone(&directory),
+        &directory,
         Arc::new(TopicTraffic::new(TopicId(Uuid([9; 16])))),
-        Arc::new(environment.clone()),
+        Arc::clone(&shared),
     );
 
     lead(&partition, &[1], &[1], 0);
@@ -136,6 +133,7 @@ pub(crate) fn open(
         disk,
         environment,
         directory,
+        shared,
         failures,
         partition,
     }

@@ -39,7 +39,7 @@ pub(crate) fn delete_files_later(
 }
 
 /// Deletes folders of a log directory that end in `-delete`, after `delay_ms`.
-pub(crate) fn delete_folders_later(
+pub(super) fn delete_folders_later(
     environment: &Environment,
     directory: &HostedDirectory,
     paths: Vec<PathBuf>,

@@ -5,20 +5,15 @@
 //! else may use the reserve: internal topics, transaction markers, metadata, checkpoints, and the files that deletions
 //! write.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dohle_model::readable::size;
-use dohle_seams::{Disk, DiskSpace, OffloadExt, reserve_bytes};
+use dohle_seams::{Disk, DiskSpace, Environment, reserve_bytes};
 
-use crate::directories::hosted_directory::{Checkpoint, HostedDirectory};
+use crate::directories::hosted_directory::HostedDirectory;
 use crate::directories::spare_space;
-use crate::partition::Partition;
-use crate::partition::leading::append_completion::ProduceError;
-use crate::replica_manager::ReplicaManager;
 
 /// The free space is read this often if nothing can use it up before.
 const SAMPLE_INTERVAL_MAX: Duration = Duration::from_secs(1);
@@ -124,9 +119,14 @@ impl DiskReserve {
         self.is_short.load(Ordering::Relaxed)
     }
 
+    /// Whether even the reserve is gone.
+    pub(crate) fn is_used_up(&self) -> bool {
+        self.is_used_up.load(Ordering::Relaxed)
+    }
+
     /// Whether the followers of any topics wait for space.
     pub(crate) fn stops_followers(&self) -> bool {
-        self.is_short() || self.is_used_up.load(Ordering::Relaxed)
+        self.is_short() || self.is_used_up()
     }
 
     /// The size and free space of the disk, as last read. Zeros before that.
@@ -170,16 +170,15 @@ impl HostedDirectory {
         Ok(self.reserve().applied_to(disk.space(self.path())?))
     }
 
-    /// The refusal of records while the disk is almost full.
-    fn refusal(&self) -> ProduceError {
+    /// Tells a producer why its records are refused while the disk is almost full.
+    pub(crate) fn refusal(&self) -> String {
         let space = self.recent_space();
         let path = self.path().display();
         let free = size(space.usable_bytes);
         let needed = size(space.resume_bytes());
-        let message = format!(
+        format!(
             "the disk of {path} is almost full: {free} free, {needed} needed to accept records again"
-        );
-        ProduceError::NoSpace(message.into())
+        )
     }
 
     /// Applies a look at the disk's free space. Returns when to look again. `prepare` runs before producers may
@@ -212,76 +211,36 @@ impl HostedDirectory {
 
         next_sample(space, is_short)
     }
-}
 
-impl Partition {
-    /// Whether this replica cannot take over records of others until the disk has room. Internal topics may use the
-    /// reserve: without them, groups and transactions would stop.
-    #[must_use]
-    pub fn waits_for_space(&self) -> bool {
-        let reserve = self.directory().reserve();
-        if self.topic_partition().topic.is_internal() {
-            reserve.is_used_up.load(Ordering::Relaxed)
-        } else {
-            reserve.is_short()
-        }
-    }
-
-    /// Why records of producers are refused, if they are. Records of internal topics are accepted as long as there is
-    /// any room.
-    pub(crate) fn refusal_for_space(&self) -> Option<ProduceError> {
-        let is_refused =
-            self.directory().is_almost_full() && !self.topic_partition().topic.is_internal();
-        is_refused.then(|| self.directory().refusal())
-    }
-}
-
-/// Follows the free space of the disk that holds the log directory at `position`. A task for each: a disk that hangs
-/// does not answer.
-pub(crate) async fn watch(manager: Weak<ReplicaManager>, position: usize) {
-    let mut is_first_look = true;
-    while let Some(manager) = manager.upgrade() {
-        let directory = Arc::clone(&manager.directories()[position]);
-        if directory.failure().is_some() {
-            return;
-        }
-
-        let upkeep = Arc::clone(&directory.pools().upkeep);
-        let counts_set_aside = std::mem::take(&mut is_first_look);
-        let look = move || {
-            if directory.set_aside_records().take_review() {
-                manager.delete_obsolete_copies(&directory, &BTreeSet::new());
-            }
-            let disk = &*manager.environment().disk;
-            // If this fails, the next write shows whether the disk works.
-            let Ok(mut space) = directory.read_space(disk) else {
-                return SAMPLE_INTERVAL_MAX;
-            };
-
-            if counts_set_aside || directory.has_set_aside_in_the_way(space) {
-                directory.delete_set_aside_for_room(manager.environment(), space);
-                space = directory.read_space(disk).unwrap_or(space);
-            }
-
-            let interval = directory.on_space(space, || {
-                // Entries of partitions that were deleted meanwhile must not apply to new ones of the same name.
-                Checkpoint::ALL
-                    .into_iter()
-                    .all(|checkpoint| manager.write_checkpoint(&directory, checkpoint).is_ok())
-            });
-
-            if spare_space::is_needed(space.of_disk()) {
-                spare_space::release_if_needed(disk, directory.path());
-            } else if space.usable_bytes >= space.resume_bytes() {
-                // Without it, a node whose disk is filled by other programs may have to wait for space when it starts.
-                let _ = spare_space::allocate(disk, directory.path(), space.of_disk());
-            }
-
-            interval
+    /// Reads the free space, deletes what is set aside and in the way, and applies the result as [`Self::on_space`]
+    /// does. Returns when to look again. Blocks.
+    pub(crate) fn look_at_space(
+        &self,
+        environment: &Environment,
+        counts_set_aside: bool,
+        prepare: impl FnOnce() -> bool,
+    ) -> Duration {
+        let disk = &*environment.disk;
+        // If this fails, the next write shows whether the disk works.
+        let Ok(mut space) = self.read_space(disk) else {
+            return SAMPLE_INTERVAL_MAX;
         };
 
-        let interval = upkeep.run(look).await;
-        tokio::time::sleep(interval).await;
+        if counts_set_aside || self.has_set_aside_in_the_way(space) {
+            self.delete_set_aside_for_room(environment, space);
+            space = self.read_space(disk).unwrap_or(space);
+        }
+
+        let interval = self.on_space(space, prepare);
+
+        if spare_space::is_needed(space.of_disk()) {
+            spare_space::release_if_needed(disk, self.path());
+        } else if space.usable_bytes >= space.resume_bytes() {
+            // Without it, a node whose disk is filled by other programs may have to wait for space when it starts.
+            let _ = spare_space::allocate(disk, self.path(), space.of_disk());
+        }
+
+        interval
     }
 }
 

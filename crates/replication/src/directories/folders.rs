@@ -5,14 +5,12 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use dohle_model::{TopicId, TopicPartition};
-use dohle_seams::RandomnessExt;
+use dohle_seams::{Disk, Environment, RandomnessExt};
 
 use super::deleting::delete_folders_later;
 use crate::directories::hosted_directory::{HostedDirectory, is_no_space};
-use crate::replica_manager::ReplicaManager;
 
 /// Why the folder of a partition leaves its log directory. No open log may use it afterwards.
 #[derive(Clone, Copy, Debug)]
@@ -75,22 +73,22 @@ impl From<FolderError> for io::Error {
     }
 }
 
-impl ReplicaManager {
+impl HostedDirectory {
     /// Takes the folder of a partition out of service, if the reason permits it. Blocks.
     pub(crate) fn remove_folder(
         &self,
-        directory: &HostedDirectory,
+        environment: &Environment,
         topic_partition: &TopicPartition,
         removal: FolderRemoval<'_>,
     ) -> Result<RemovedFolder, FolderError> {
         let reason = removal.reason();
-        if let Err(error) = self.check_folder_removal(directory, topic_partition, removal) {
-            let directory = directory.path().display();
+        if let Err(error) = self.check_folder_removal(environment, topic_partition, removal) {
+            let directory = self.path().display();
             tracing::error!(%topic_partition, %reason, %directory, %error, "a check has failed; keeping a folder");
             return Err(error);
         }
 
-        let removed = self.rename_or_delete(directory, topic_partition, removal)?;
+        let removed = self.rename_or_delete(environment, topic_partition, removal)?;
         match (&removed, removal) {
             (RemovedFolder::Renamed(path), FolderRemoval::Stray) => tracing::warn!(
                 %topic_partition,
@@ -111,14 +109,14 @@ impl ReplicaManager {
 
     fn check_folder_removal(
         &self,
-        directory: &HostedDirectory,
+        environment: &Environment,
         topic_partition: &TopicPartition,
         removal: FolderRemoval<'_>,
     ) -> Result<(), FolderError> {
         match removal {
             FolderRemoval::DeletedTopic(topic_id) | FolderRemoval::Reassignment(topic_id) => {
                 // A partition whose files are damaged can be deleted, too.
-                let metadata = directory
+                let metadata = self
                     .log_directory()
                     .partition_metadata(topic_partition)
                     .ok()
@@ -131,7 +129,7 @@ impl ReplicaManager {
                 }
             }
             FolderRemoval::FinishedMove { successor, .. } => {
-                let has_successor = matches!(self.environment().disk.facts(successor), Ok(Some(_)));
+                let has_successor = matches!(environment.disk.facts(successor), Ok(Some(_)));
                 if has_successor {
                     Ok(())
                 } else {
@@ -145,19 +143,19 @@ impl ReplicaManager {
 
     fn rename_or_delete(
         &self,
-        directory: &HostedDirectory,
+        environment: &Environment,
         topic_partition: &TopicPartition,
         removal: FolderRemoval<'_>,
     ) -> io::Result<RemovedFolder> {
-        let log_directory = directory.log_directory();
-        let disk = &self.environment().disk;
-        let fresh_name = || hex::encode(self.environment().randomness.uuid().0);
+        let log_directory = self.log_directory();
+        let disk = &environment.disk;
+        let fresh_name = || hex::encode(environment.randomness.uuid().0);
 
         match removal {
             FolderRemoval::DeletedTopic(_) | FolderRemoval::Reassignment(_) => {
                 match log_directory.rename_with_suffix(topic_partition, &fresh_name(), "delete") {
                     Err(error) if is_no_space(&error) => {
-                        self.delete_now(&log_directory.partition_path(topic_partition))
+                        delete_now(&**disk, &log_directory.partition_path(topic_partition))
                     }
                     renamed => renamed.map(RemovedFolder::Renamed),
                 }
@@ -169,15 +167,15 @@ impl ReplicaManager {
                     .map(RemovedFolder::Renamed)
             }
             FolderRemoval::AbandonedMove { unique } => {
-                let copy = directory
+                let copy = self
                     .path()
                     .join(format!("{topic_partition}.{unique}-future"));
-                let renamed = directory
+                let renamed = self
                     .path()
                     .join(format!("{topic_partition}.{unique}-delete"));
                 match disk.rename(&copy, &renamed) {
                     Ok(()) => Ok(RemovedFolder::Renamed(renamed)),
-                    Err(error) if is_no_space(&error) => self.delete_now(&copy),
+                    Err(error) if is_no_space(&error) => delete_now(&**disk, &copy),
                     Err(error) => Err(error),
                 }
             }
@@ -187,23 +185,10 @@ impl ReplicaManager {
         }
     }
 
-    fn delete_now(&self, folder: &Path) -> io::Result<RemovedFolder> {
-        let disk = &self.environment().disk;
-        for entry in disk.list(folder)? {
-            // If the process ends meanwhile, the next start needs this file to explain the folder.
-            if !entry.is_directory && entry.name != "partition.metadata" {
-                disk.remove_file(&folder.join(&entry.name))?;
-            }
-        }
-
-        disk.remove_directory_all(folder)?;
-        Ok(RemovedFolder::Deleted)
-    }
-
     /// Deletes the folders that [`Self::remove_folder`] has renamed for that, after `delay_ms`.
     pub(crate) fn delete_folders_later(
         &self,
-        directory: &HostedDirectory,
+        environment: &Environment,
         folders: Vec<RemovedFolder>,
         delay_ms: i64,
     ) {
@@ -212,25 +197,30 @@ impl ReplicaManager {
             RemovedFolder::Deleted => None,
         };
         delete_folders_later(
-            self.environment(),
-            directory,
+            environment,
+            self,
             folders.into_iter().filter_map(renamed).collect(),
             delay_ms,
         );
     }
 
-    /// Deletes the folders that earlier runs have renamed for that.
-    pub(crate) fn remove_leftovers_in_background(self: &Arc<Self>) {
-        for directory in self.directories() {
-            let manager = Arc::clone(self);
-            let at = Arc::clone(directory);
-            directory.pools().deletions.spawn(Box::new(move || {
-                let is_kept = |folder: &Path| manager.shows_offline_move(folder);
-                if let Err(error) = at.log_directory().remove_leftovers(is_kept) {
-                    let path = at.path().display();
-                    tracing::warn!(%path, %error, "cannot delete the folders that earlier runs set aside for deletion");
-                }
-            }));
+    /// Deletes the folders that earlier runs have renamed for that, except those that `is_kept`. Blocks.
+    pub(crate) fn remove_leftovers(&self, is_kept: impl Fn(&Path) -> bool) {
+        if let Err(error) = self.log_directory().remove_leftovers(is_kept) {
+            let path = self.path().display();
+            tracing::warn!(%path, %error, "cannot delete the folders that earlier runs set aside for deletion");
         }
     }
+}
+
+fn delete_now(disk: &dyn Disk, folder: &Path) -> io::Result<RemovedFolder> {
+    for entry in disk.list(folder)? {
+        // If the process ends meanwhile, the next start needs this file to explain the folder.
+        if !entry.is_directory && entry.name != "partition.metadata" {
+            disk.remove_file(&folder.join(&entry.name))?;
+        }
+    }
+
+    disk.remove_directory_all(folder)?;
+    Ok(RemovedFolder::Deleted)
 }

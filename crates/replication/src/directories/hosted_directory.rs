@@ -9,18 +9,14 @@ use std::time::Duration;
 
 use dohle_log::LogDirectory;
 use dohle_model::{DirectoryId, Offset, TopicPartition};
-use dohle_seams::{DiskProgress, Fault, Offload, Operation, with_path, without_path};
+use dohle_seams::{DiskProgress, Fault, Offload, Operation, with_path};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::clocks::Clocks;
 use crate::directories::directory_pools::DirectoryPools;
 use crate::directories::disk_reserve::DiskReserve;
 use crate::directories::set_aside::SetAsideRecords;
-use crate::partition::Partition;
-use crate::partition::leading::refused_batches::RefusedBatches;
-use crate::repair::Repairs;
 
 /// While a shortage of space, open files or memory lasts, it is logged this often.
 const SHORTAGE_REPORT_INTERVAL: Duration = Duration::from_secs(60);
@@ -102,15 +98,6 @@ pub struct HostedDirectory {
     unreadable: Mutex<BTreeSet<PathBuf>>,
     /// See [`Self::lock_folder_name`].
     folder_names: [Mutex<()>; 32],
-    pub(crate) shared: Arc<SharedState>,
-}
-
-/// The state of the whole broker that its partitions reach through their directories.
-#[derive(Debug, Default)]
-pub(crate) struct SharedState {
-    pub(crate) refused_batches: Mutex<RefusedBatches>,
-    pub(crate) repairs: Repairs,
-    pub(crate) clocks: Clocks,
 }
 
 impl HostedDirectory {
@@ -118,7 +105,7 @@ impl HostedDirectory {
         log_directory: LogDirectory,
         reserve_bytes_max: u64,
         changes: watch::Sender<usize>,
-        shared: Arc<SharedState>,
+
         offload: &dyn Offload,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -135,7 +122,6 @@ impl HostedDirectory {
             set_aside: SetAsideRecords::default(),
             unreadable: Mutex::default(),
             folder_names: Default::default(),
-            shared,
         })
     }
 
@@ -288,38 +274,14 @@ impl HostedDirectory {
         }
     }
 
-    /// Lets [`Self::report_unreadable`] report each segment again, after a repair.
-    pub(crate) fn forget_unreadable(&self) {
-        self.unreadable.lock().clear();
+    /// Notes that a segment cannot be read. Returns whether that is new, and so has to be reported.
+    pub(crate) fn note_unreadable(&self, file: &Path) -> bool {
+        self.unreadable.lock().insert(file.to_owned())
     }
 
-    /// Logs that a segment cannot be read, and has it checked: once, however many readers ask for it.
-    pub(crate) fn report_unreadable(&self, partition: &Partition, file: &Path, error: &io::Error) {
-        if !self.unreadable.lock().insert(file.to_owned()) {
-            return;
-        }
-
-        let base_offset = file
-            .file_stem()
-            .and_then(|name| name.to_str()?.parse().ok());
-        if let Some(base_offset) = base_offset {
-            partition.suspect_damage(Offset(base_offset));
-        }
-
-        let topic_partition = partition.topic_partition();
-        let file = file.display();
-        let error = without_path(error);
-        if Fault::of(error) == Fault::File {
-            tracing::error!(
-                %topic_partition,
-                %file,
-                %error,
-                "cannot read a segment: its file is missing or damaged, the disk works; consumers receive CORRUPT_MESSAGE \
-                 for its records"
-            );
-        } else {
-            tracing::error!(%topic_partition, %file, %error, "cannot read a segment: the disk failed");
-        }
+    /// Lets each segment be reported as unreadable again, after a repair.
+    pub(crate) fn forget_unreadable(&self) {
+        self.unreadable.lock().clear();
     }
 
     /// Records that a high watermark in this directory has moved. Runs for every append, so it only reads most of the

@@ -14,7 +14,6 @@ use tokio::time::Instant;
 
 use crate::directories::disk_reserve::DirectorySpace;
 use crate::directories::hosted_directory::HostedDirectory;
-use crate::partition::Partition;
 
 /// How long a broker distrusts the limits of a rebuilt quorum, from each start on.
 const STALE_LIMITS_TIME: Duration = Duration::from_hours(24);
@@ -132,20 +131,6 @@ impl SetAsideRecords {
         if rebuild.is_none_or(|(known, _)| known != first_epoch) {
             *rebuild = Some((first_epoch, Instant::now()));
         }
-    }
-}
-
-impl Partition {
-    /// Whether this log has records from before a rebuild, and the operator may not have checked its limits yet.
-    pub fn may_have_stale_limits(&self) -> bool {
-        let Some(first_epoch) = self.directory().set_aside_records().recent_rebuild() else {
-            return false;
-        };
-
-        let oldest_epoch = self
-            .reader()
-            .leader_epoch_at(self.reader().log_start_offset());
-        oldest_epoch.is_none_or(|epoch| epoch < first_epoch)
     }
 }
 

@@ -80,7 +80,8 @@ impl ReplicaManager {
                     successor,
                     unique: None,
                 };
-                let removed = manager.remove_folder(directory, topic_partition, removal);
+                let removed =
+                    directory.remove_folder(manager.environment(), topic_partition, removal);
                 removed.map_err(|error| manager.storage(directory, error.into()))?;
             }
 
@@ -104,7 +105,11 @@ impl ReplicaManager {
                         let removal = FolderRemoval::AbandonedMove {
                             unique: &folder.unique,
                         };
-                        let removed = manager.remove_folder(directory, topic_partition, removal);
+                        let removed = directory.remove_folder(
+                            manager.environment(),
+                            topic_partition,
+                            removal,
+                        );
                         removed.map_err(|error| storage(error.into()))?;
                         interrupted.push((topic_partition.clone(), Arc::clone(directory)));
                     }
@@ -208,5 +213,16 @@ impl ReplicaManager {
         }
 
         false
+    }
+
+    /// Deletes the folders that earlier runs have renamed for that.
+    pub(crate) fn remove_leftovers_in_background(self: &Arc<Self>) {
+        for directory in self.directories() {
+            let manager = Arc::clone(self);
+            let at = Arc::clone(directory);
+            directory.pools().deletions.spawn(Box::new(move || {
+                at.remove_leftovers(|folder| manager.shows_offline_move(folder));
+            }));
+        }
     }
 }

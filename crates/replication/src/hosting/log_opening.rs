@@ -14,7 +14,6 @@ use dohle_metadata::{LeaderRecoveryState, PartitionImage, TopicImage};
 use dohle_model::{BrokerId, DirectoryId, Offset, TopicId, TopicPartition};
 use dohle_seams::{OffloadExt, without_path};
 
-use crate::directories::current_directory::ChosenDirectory;
 use crate::directories::folders::FolderRemoval;
 use crate::directories::hosted_directory::HostedDirectory;
 use crate::partition::Partition;
@@ -426,7 +425,11 @@ impl ReplicaManager {
         let opened = match opened {
             Err(LogError::TopicId { found, .. }) if is_of_deleted_topic() => {
                 tracing::warn!(%topic_partition, %topic_id, %found, "found the log of an earlier topic of this name");
-                let removed = self.remove_folder(directory, topic_partition, FolderRemoval::Stray);
+                let removed = directory.remove_folder(
+                    self.environment(),
+                    topic_partition,
+                    FolderRemoval::Stray,
+                );
                 removed.map_err(|error| self.storage(directory, error.into()))?;
                 known_high_watermark = Offset(0);
                 open(false)
@@ -461,9 +464,9 @@ impl ReplicaManager {
             Arc::clone(config),
             log,
             known_high_watermark,
-            ChosenDirectory::new(self.shared_directories(), directory),
+            directory,
             self.traffic().of(topic_id, &topic_partition.topic),
-            Arc::clone(environment),
+            Arc::clone(self.shared()),
         );
 
         partition.collect_evidence(placement.opening_metadata(self.node_id()));

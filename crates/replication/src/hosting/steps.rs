@@ -11,7 +11,7 @@ use dohle_seams::{Backoff, OffloadExt};
 use tokio::time::Instant;
 
 use super::{Phase, State, Steps};
-use crate::directories::current_directory::position_of;
+use crate::directories::SHORTAGE_DELAY;
 use crate::directories::folders::{FolderError, FolderRemoval, RemovedFolder};
 use crate::directories::hosted_directory::HostedDirectory;
 use crate::hosting::log_opening::{OpenResult, Placement};
@@ -19,7 +19,7 @@ use crate::partition::following::FollowedLeader;
 use crate::partition::leading::leader_state::{LeaderState, Leadership};
 use crate::partition::role::Election;
 use crate::partition::{CloseReason, Partition};
-use crate::replica_manager::{ReplicaManager, SHORTAGE_DELAY, StartError};
+use crate::replica_manager::{ReplicaManager, StartError};
 
 /// How long a log directory may take to say which partitions it has. Otherwise it gets no new ones.
 const ANSWER_MAX: Duration = Duration::from_millis(500);
@@ -213,9 +213,9 @@ impl ReplicaManager {
         let manager = Arc::clone(&self);
         let at = Arc::clone(&directory);
         let rename = move || manager.rename_for_deletion(at, &gone);
-        if let Some(renamed) = self.work_in(&directory, rename).await {
+        if let Some(renamed) = directory.run_upkeep(rename).await {
             for (delay_ms, folders) in renamed {
-                self.delete_folders_later(&directory, folders, delay_ms);
+                directory.delete_folders_later(self.environment(), folders, delay_ms);
             }
         }
 
@@ -249,7 +249,8 @@ impl ReplicaManager {
                 Some(_) => FolderRemoval::Reassignment(topic_id),
                 None => FolderRemoval::DeletedTopic(topic_id),
             };
-            match self.remove_folder(directory, partition.topic_partition(), removal) {
+            match directory.remove_folder(self.environment(), partition.topic_partition(), removal)
+            {
                 Ok(folder) => renamed
                     .entry(partition.config().file_delete_delay_ms)
                     .or_default()
@@ -293,7 +294,7 @@ impl ReplicaManager {
         for (placement, directory) in self.choose_directories(placements, patience).await {
             match directory {
                 Ok(directory) => {
-                    let at = position_of(self.shared_directories(), &directory);
+                    let at = self.shared().position_of(&directory);
                     by_directory.entry(at).or_default().push(placement);
                 }
                 Err(error) => homeless.push((placement, Err(error))),
@@ -318,8 +319,8 @@ impl ReplicaManager {
         let manager = Arc::clone(&self);
         let at = Arc::clone(&directory);
         let opening = placements.clone();
-        let opened = self
-            .work_in(&directory, move || manager.open_logs(&at, opening))
+        let opened = directory
+            .run_upkeep(move || manager.open_logs(&at, opening))
             .await;
         let opened =
             opened.unwrap_or_else(|| placements.into_iter().map(without_directory).collect());

@@ -8,7 +8,7 @@ use std::task::Waker;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::replicating::fetch_session::PartitionKey;
+use crate::partition::PartitionKey;
 
 /// The offset whose advance a fetch waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -20,8 +20,8 @@ use dohle_model::Offset;
 use dohle_seams::{Fault, OffloadExt};
 use parking_lot::Mutex;
 
+use crate::directories::SHORTAGE_DELAY;
 use crate::partition::Partition;
-use crate::replica_manager::SHORTAGE_DELAY;
 
 /// No offset of a record reaches this.
 const NOWHERE: Offset = Offset(i64::MAX);

@@ -10,12 +10,12 @@ use dohle_protocol::mirrors::MirrorFailureCause;
 use dohle_protocol::record_batch::BatchHeader;
 use dohle_seams::OffloadExt;
 
+use crate::directories::SHORTAGE_DELAY;
 use crate::partition::leading::leader_state::LeaderState;
 use crate::partition::leading::record_source::{MirrorLeadership, RecordSource};
 use crate::partition::locked_log::LockedLog;
 use crate::partition::removal::{Removal, RemovalError};
 use crate::partition::{Partition, PartitionError};
-use crate::replica_manager::SHORTAGE_DELAY;
 use crate::traffic::TopicCount;
 
 /// The state of a mirror's log on which a change is based.

@@ -282,4 +282,29 @@ impl Partition {
             self.suspect_damage(offset);
         }
     }
+
+    /// Like [`ReplicaManager::expiry_time_ms`](crate::ReplicaManager::expiry_time_ms), for the records of this
+    /// partition. Also `None` while the partition has other replicas, and no other broker has run since the start of
+    /// this one.
+    #[must_use]
+    pub fn expiry_time_ms(&self) -> Option<i64> {
+        let clocks = &self.shared.clocks;
+        if clocks.awaits_others() && !self.is_sole_replica.load(Ordering::Relaxed) {
+            return None;
+        }
+
+        clocks.expiry_time_ms()
+    }
+
+    /// Whether this log has records from before a rebuild, and the operator may not have checked its limits yet.
+    pub fn may_have_stale_limits(&self) -> bool {
+        let Some(first_epoch) = self.directory().set_aside_records().recent_rebuild() else {
+            return false;
+        };
+
+        let oldest_epoch = self
+            .reader()
+            .leader_epoch_at(self.reader().log_start_offset());
+        oldest_epoch.is_none_or(|epoch| epoch < first_epoch)
+    }
 }

@@ -10,9 +10,10 @@ use dohle_seams::{OffloadExt, without_path};
 use tokio::time::{Instant, sleep};
 
 use super::{RepairSettings, STEP_BYTES, pace, rate_limit};
+use crate::directories::SHORTAGE_DELAY;
 use crate::directories::hosted_directory::HostedDirectory;
 use crate::partition::Partition;
-use crate::replica_manager::{ReplicaManager, SHORTAGE_DELAY};
+use crate::replica_manager::ReplicaManager;
 use crate::traffic::rate_limit::RateLimit;
 
 /// After a start, the disk first serves the replicas that catch up.
@@ -60,14 +61,13 @@ pub(crate) async fn run_in_turn(
 /// Carries out the checks that operators and failed reads ask for, a segment of each in turn. Never returns while the
 /// manager exists.
 pub(crate) async fn run_requested(manager: Weak<ReplicaManager>, limit: Arc<RateLimit>) {
-    let shared = manager
+    let repairs = manager
         .upgrade()
-        .map(|manager| Arc::clone(manager.shared()));
-    let Some(shared) = shared else {
+        .map(|manager| Arc::clone(&manager.shared().repairs));
+    let Some(repairs) = repairs else {
         return;
     };
 
-    let repairs = &shared.repairs;
     loop {
         let first = repairs.requested.lock().front().cloned();
         let Some(mut request) = first else {
@@ -204,9 +204,7 @@ pub(super) async fn on_disk<T: Send + 'static>(
     let directory = partition.directory();
     let partition = Arc::clone(partition);
     let work = move || (!partition.is_closed()).then(|| work(&partition));
-    directory
-        .unless_failed(directory.pools().upkeep.run(work))
-        .await?
+    directory.run_upkeep(work).await?
 }
 
 impl Partition {

@@ -54,14 +54,13 @@ struct Patient {
 
 /// Repairs replicas until the manager is dropped.
 pub(crate) async fn run(manager: Weak<ReplicaManager>, limit: Arc<RateLimit>) {
-    let shared = manager
+    let repairs = manager
         .upgrade()
-        .map(|manager| Arc::clone(manager.shared()));
-    let Some(shared) = shared else {
+        .map(|manager| Arc::clone(&manager.shared().repairs));
+    let Some(repairs) = repairs else {
         return;
     };
 
-    let repairs = &shared.repairs;
     let mut rounds = 0;
     loop {
         let Some(manager) = manager.upgrade() else {

@@ -8,10 +8,11 @@ use std::time::Duration;
 use dohle_model::TopicPartition;
 use dohle_protocol::ErrorCode;
 
+use crate::directories::UnopenedDirectory;
 use crate::directories::disk_reserve::DirectorySpace;
 use crate::directories::hosted_directory::HostedDirectory;
 use crate::partition::Partition;
-use crate::replica_manager::{ReplicaManager, UnopenedDirectory};
+use crate::replica_manager::ReplicaManager;
 
 /// How long a disk may take to report its free space.
 const ANSWER_MAX: Duration = Duration::from_secs(5);

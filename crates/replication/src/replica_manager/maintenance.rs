@@ -12,14 +12,13 @@ use dohle_seams::{OffloadExt, Workers};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::directories::disk_reserve;
+use crate::compaction;
 use crate::directories::hosted_directory::{Checkpoint, HostedDirectory};
 use crate::directories::set_aside::SetAsideRetention;
 use crate::partition::CloseReason;
 use crate::repair::{RepairSettings, checking, mending};
 use crate::replica_manager::ReplicaManager;
 use crate::replicas::log_ends::SAMPLE_INTERVAL;
-use crate::{clocks, compaction};
 
 /// How often each job runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -166,13 +165,10 @@ pub(crate) fn start(
     }
 
     tasks.spawn_on(compaction::run(Arc::downgrade(manager)), &runtime);
-    tasks.spawn_on(clocks::run(Arc::downgrade(manager)), &runtime);
+    tasks.spawn_on(compare_clocks(Arc::downgrade(manager)), &runtime);
 
     for position in 0..manager.directories().len() {
-        tasks.spawn_on(
-            disk_reserve::watch(Arc::downgrade(manager), position),
-            &runtime,
-        );
+        tasks.spawn_on(watch_space(Arc::downgrade(manager), position), &runtime);
         tasks.spawn_on(
             checking::run_in_turn(Arc::downgrade(manager), position, intervals.repair),
             &runtime,
@@ -262,6 +258,47 @@ async fn close_failed_directories(
     }
 }
 
+/// Keeps the comparison of the clocks current until the manager is dropped.
+async fn compare_clocks(manager: Weak<ReplicaManager>) {
+    while let Some(manager) = manager.upgrade() {
+        manager.compare_clocks().await;
+
+        let clocks = Arc::clone(&manager.shared().clocks);
+        drop(manager);
+        clocks.next_check().await;
+    }
+}
+
+/// Follows the free space of the disk that holds the log directory at `position`. A task for each: a disk that hangs
+/// does not answer.
+async fn watch_space(manager: Weak<ReplicaManager>, position: usize) {
+    let mut is_first_look = true;
+    while let Some(manager) = manager.upgrade() {
+        let directory = Arc::clone(&manager.directories()[position]);
+        if directory.failure().is_some() {
+            return;
+        }
+
+        let upkeep = Arc::clone(&directory.pools().upkeep);
+        let counts_set_aside = std::mem::take(&mut is_first_look);
+        let look = move || {
+            if directory.set_aside_records().take_review() {
+                manager.delete_obsolete_copies(&directory, &BTreeSet::new());
+            }
+
+            directory.look_at_space(manager.environment(), counts_set_aside, || {
+                // Entries of partitions that were deleted meanwhile must not apply to new ones of the same name.
+                Checkpoint::ALL
+                    .into_iter()
+                    .all(|checkpoint| manager.write_checkpoint(&directory, checkpoint).is_ok())
+            })
+        };
+
+        let interval = upkeep.run(look).await;
+        tokio::time::sleep(interval).await;
+    }
+}
+
 async fn replace_blocked_fetchers(manager: Weak<ReplicaManager>, workers: Arc<Workers>) {
     loop {
         workers.blocked().await;
@@ -276,16 +313,16 @@ impl ReplicaManager {
     /// Takes the directories offline whose disks stay stalled for `factor` times [`Self::stall_max`]. Never ends.
     pub(crate) fn check_for_stalls(&self, factor: u64) -> impl Future<Output = ()> + use<> {
         // The locks of the directories must not outlive the manager.
-        let directories = Arc::downgrade(self.shared_directories());
+        let shared = Arc::downgrade(self.shared());
         let interval = (self.stall_max() / STALL_CHECKS).max(INTERVAL_MIN);
         async move {
             loop {
                 tokio::time::sleep(interval).await;
 
-                let Some(directories) = directories.upgrade() else {
+                let Some(shared) = shared.upgrade() else {
                     continue;
                 };
-                for directory in directories.iter() {
+                for directory in &shared.directories {
                     directory.check_progress(interval, factor * u64::from(STALL_CHECKS));
                 }
             }

@@ -66,7 +66,7 @@ impl ReplicaManager {
                         .count()
                 };
 
-                async move { self.work_in(directory, close).await.unwrap_or(count) }
+                async move { directory.run_upkeep(close).await.unwrap_or(count) }
             })
             .collect();
 
@@ -91,7 +91,7 @@ impl ReplicaManager {
             at.log_directory().mark_clean_shutdown(broker_epoch)
         };
 
-        if let Some(Err(error)) = self.work_in(directory, finish).await {
+        if let Some(Err(error)) = directory.run_upkeep(finish).await {
             tracing::error!(directory = path, %error, "cannot mark a log directory as cleanly shut down");
         }
     }

@@ -8,9 +8,8 @@ use dohle_model::Offset;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::partition::Partition;
+use crate::partition::{Partition, PartitionKey};
 use crate::replicas::hosted_topics::FixedHashMap;
-use crate::replicating::fetch_session::PartitionKey;
 
 /// How often the ends of all logs are noted.
 pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);

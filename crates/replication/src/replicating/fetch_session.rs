@@ -8,8 +8,7 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 use dohle_protocol::messages::{FetchRequest, FetchResponse};
 
-/// A partition of a topic.
-pub type PartitionKey = (TopicId, PartitionIndex);
+use crate::partition::PartitionKey;
 
 /// The session with one leader, over one connection. `P` is what a request says about a partition.
 #[derive(Debug)]

@@ -14,10 +14,9 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use crate::partition::Partition;
 use crate::partition::leading::leader_state::IsrProposal;
+use crate::partition::{Partition, PartitionKey};
 use crate::peers::Peers;
-use crate::replicating::fetch_session::PartitionKey;
 
 /// The delay before unanswered proposals are sent again.
 const RETRY: Duration = Duration::from_millis(50);

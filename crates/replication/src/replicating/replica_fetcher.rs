@@ -34,12 +34,11 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::partition::Partition;
 use crate::partition::fetch_waiters::{AwaitedEnd, FetchWaiter};
 use crate::partition::following::{Destination, FetchedRecords, FollowerPosition, LeaderBounds};
+use crate::partition::{Partition, PartitionKey};
 use crate::peers::{PeerError, Peers};
 use crate::repair::sources;
-use crate::replicating::fetch_session::PartitionKey;
 use crate::replicating::throttle::Throttle;
 pub(crate) use log_changes::LogChanges;
 use plan::{FetchPlan, Obstacles, Planner};

@@ -18,9 +18,10 @@ use super::manager::{
     FOLDERS, Metadata, folders_in, id, new_world, remove, seeded_world, set, start, start_without,
     topic, topic_in,
 };
+use crate::directories::UnopenedDirectory;
 use crate::partition::Partition;
 use crate::partition::leading::append_queue::RequiredAcks;
-use crate::replica_manager::{ReplicaManager, UnopenedDirectory};
+use crate::replica_manager::ReplicaManager;
 
 fn directory_id(number: u8) -> DirectoryId {
     DirectoryId(Uuid([number; 16]))

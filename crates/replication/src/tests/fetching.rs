@@ -323,17 +323,15 @@ fn other_partition(fixture: &Fixture) -> Arc<Partition> {
         now_ms: clock.now_ms(),
     });
 
-    let directory = Arc::clone(&fixture.directory);
     let traffic = Arc::new(TopicTraffic::new(topic_id));
-    let environment = Arc::new(fixture.environment.clone());
     Partition::new(
         topic_partition,
         Arc::new(config()),
         log.unwrap(),
         Offset(0),
-        directory,
+        &fixture.directory,
         traffic,
-        environment,
+        Arc::clone(&fixture.shared),
     )
 }
 

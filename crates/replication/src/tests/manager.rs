@@ -28,15 +28,14 @@ use tokio::time::Instant;
 
 use super::append;
 use crate::compaction::CompactionSettings;
+use crate::directories::UnopenedDirectory;
 use crate::partition::PartitionError;
 use crate::partition::leading::append_completion::AppendCompletion;
 use crate::partition::leading::append_queue::RequiredAcks;
 use crate::peers::{PeerError, Peers};
 use crate::replica_manager::directory_description::DirectoryError;
 use crate::replica_manager::maintenance::MaintenanceIntervals;
-use crate::replica_manager::{
-    ReplicaManager, ReplicaManagerOptions, StartError, UnopenedDirectory,
-};
+use crate::replica_manager::{ReplicaManager, ReplicaManagerOptions, StartError};
 use crate::replicating::replica_fetcher::FetcherSettings;
 
 /// The resource type of topics in a ConfigRecord.

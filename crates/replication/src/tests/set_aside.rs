@@ -388,7 +388,7 @@ async fn expired_records_that_a_leader_lacks_are_set_aside_only_while_the_clock_
     assert_eq!(set_aside(&unconfirmed), [[4, 5, 6, 7, 8, 9]]);
 
     let confirmed = ten_records().await;
-    confirmed.partition.confirm_clock();
+    confirmed.shared.clocks.confirm();
     truncate(&confirmed, 4);
     assert_eq!(set_aside(&confirmed), [[0; 0]; 0]);
 }

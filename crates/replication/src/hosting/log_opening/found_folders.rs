@@ -208,8 +208,11 @@ impl ReplicaManager {
         let manager = Arc::clone(self);
         let job = move || {
             for (directory, topic_partition) in &strays {
-                let removed =
-                    manager.remove_folder(directory, topic_partition, FolderRemoval::Stray);
+                let removed = directory.remove_folder(
+                    manager.environment(),
+                    topic_partition,
+                    FolderRemoval::Stray,
+                );
                 match removed.map_err(io::Error::from) {
                     Ok(_) => {}
                     // A full disk may have no room for the longer name. The folder does no harm: it names its topic.

@@ -299,4 +299,12 @@ impl Partition {
             self.appends.complete(&progress);
         }
     }
+
+    /// Why records of producers are refused, if they are. Records of internal topics are accepted as long as there is
+    /// any room.
+    fn refusal_for_space(&self) -> Option<ProduceError> {
+        let is_refused =
+            self.directory().is_almost_full() && !self.topic_partition().topic.is_internal();
+        is_refused.then(|| ProduceError::NoSpace(self.directory().refusal().into()))
+    }
 }

@@ -12,10 +12,9 @@ use dohle_model::{BrokerEpoch, BrokerId};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::Instant;
 
-use crate::partition::Partition;
 use crate::partition::fetch_waiters::{AwaitedEnd, FetchWaiter};
 use crate::partition::leading::leader_state::{IdleFollower, LastFetch};
-use crate::replicating::fetch_session::PartitionKey;
+use crate::partition::{Partition, PartitionKey};
 
 /// How long another thread may take from a change to its mark before the mark counts as missed.
 const MARK_DELAY_MAX: Duration = Duration::from_secs(5);

@@ -6,10 +6,10 @@ use dohle_model::{LeaderEpoch, Offset, TopicId};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::mirrors::{MirrorFailureCause, MirrorState};
 
+use crate::partition::PartitionKey;
 use crate::partition::leading::append_completion::ProduceError;
 use crate::partition::leading::append_queue::PendingAppend;
 use crate::partition::leading::leader_state::LeaderState;
-use crate::replicating::fetch_session::PartitionKey;
 
 /// The result for a marker of this cluster's transaction coordinator in a mirror. The source has ended that
 /// transaction, and the coordinator would retry for ever after an error.

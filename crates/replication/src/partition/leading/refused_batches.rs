@@ -216,7 +216,7 @@ impl Partition {
             return;
         };
 
-        let mut refused = self.directory().shared.refused_batches.lock();
+        let mut refused = self.shared.refused_batches.lock();
         refused.note(
             RequestedTopic::Id(self.topic_id()),
             self.index(),
@@ -243,7 +243,7 @@ impl Partition {
             RequestedTopic::Name(self.topic_partition().topic.clone()),
         ];
 
-        let mut refused = self.directory().shared.refused_batches.lock();
+        let mut refused = self.shared.refused_batches.lock();
         refused.expire(Instant::now());
 
         for append in std::mem::take(pending) {

@@ -111,7 +111,7 @@ impl<'a> Remover<'a> {
             Removal::Divergence { end } => {
                 // A broker that has just returned may not know yet that its clock is ahead.
                 if self.set_aside.is_some()
-                    && self.partition.has_compared_clocks()
+                    && self.partition.shared.clocks.has_compared()
                     && self.first_offset_to_set_aside(log)? >= reader.log_end_offset()
                 {
                     self.set_aside = None;
@@ -171,9 +171,13 @@ impl<'a> Remover<'a> {
     /// records are before the log start offset. After DeleteRecords it stays, as at the leader, because clients may
     /// send that request so often that a new segment each time would be costly.
     fn expiry_at_leader(&self) -> Expiry {
-        self.partition
-            .latest_expiry_time_ms()
-            .map_or(Expiry::BySize, |now_ms| Expiry::BySizeAndAge { now_ms })
+        let Some(own_ms) = self.partition.expiry_time_ms() else {
+            return Expiry::BySize;
+        };
+
+        let clocks = &self.partition.shared.clocks;
+        let now_ms = clocks.latest_expiry_time_ms(own_ms, self.partition.config().retention_ms);
+        Expiry::BySizeAndAge { now_ms }
     }
 
     fn writer(&mut self) -> Option<&mut SetAsideWriter> {

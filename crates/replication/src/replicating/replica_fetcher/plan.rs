@@ -10,11 +10,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{AwaitedFlush, FollowedPartition, Lane, awaits_disk};
-use crate::partition::Partition;
 use crate::partition::fetch_waiters::FetchWaiter;
 use crate::partition::following::{Destination, FollowerPosition};
 use crate::partition::leading::idle_partitions::IdlePartitions;
-use crate::replicating::fetch_session::{FetchSession, PartitionKey};
+use crate::partition::{Partition, PartitionKey};
+use crate::replicating::fetch_session::FetchSession;
 use crate::replicating::throttle::Throttle;
 
 /// The partitions that the next request leaves out, and when to look at them again.
@@ -106,7 +106,7 @@ impl Planner {
         let lacks_space = partitions
             .values()
             .next()
-            .is_some_and(|it| it.partition.has_directory_without_space());
+            .is_some_and(|it| it.partition.shared.has_directory_without_space());
         if lacks_space && !self.idle.is_empty() {
             self.idle = IdlePartitions::default();
             self.active.extend(partitions.keys());
