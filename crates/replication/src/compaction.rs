@@ -6,9 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dohle_config::ServerConfig;
-use dohle_log::{
-    CompactedSegment, CompactedTransactions, Compaction, CompactionError, KeyMemory, PartitionLog,
-};
+use dohle_log::{CompactedTransactions, CompactionError, KeyMemory};
 use dohle_model::{Offset, TopicId, TopicPartition};
 use dohle_seams::{Fault, Offload, OffloadExt};
 use futures_util::future::join_all;
@@ -17,8 +15,8 @@ use tokio::time::Instant;
 
 use crate::directories::hosted_directory::{Checkpoint, HostedDirectory};
 use crate::partition::Partition;
-use crate::partition::removal::{Removal, RemovalError};
-use crate::replica_manager::ReplicaManager;
+use crate::partition::compacting::RunningCompaction;
+use crate::replicas::HostedReplicas;
 use crate::traffic::rate_limit::RateLimit;
 
 /// The configuration of compaction.
@@ -76,8 +74,8 @@ pub struct CompactionFigures {
 }
 
 /// The state of compaction on this broker.
-#[derive(Debug)]
 pub(crate) struct Compactor {
+    replicas: Arc<HostedReplicas>,
     settings: Mutex<CompactionSettings>,
     /// The threads of compaction. They pause for the sake of the rate, so no other work may wait for them.
     pool: Mutex<Arc<dyn Offload>>,
@@ -101,10 +99,11 @@ const RATE_PAUSE_MAX: Duration = Duration::from_millis(100);
 const RATE_WINDOW: Duration = Duration::from_millis(300);
 
 impl Compactor {
-    pub(crate) fn new(settings: CompactionSettings, offload: &dyn Offload) -> Self {
+    pub(crate) fn new(replicas: &Arc<HostedReplicas>, settings: CompactionSettings) -> Arc<Self> {
         let compactor = Self {
+            replicas: Arc::clone(replicas),
             settings: Mutex::new(settings.clone()),
-            pool: Mutex::new(new_pool(&settings, offload)),
+            pool: Mutex::new(new_pool(&settings, replicas)),
             limit: RateLimit::new(RATE_WINDOW),
             uncleanable: Mutex::default(),
             is_disk_full: Mutex::default(),
@@ -112,17 +111,17 @@ impl Compactor {
             checked_at: Mutex::new(Instant::now()),
         };
 
-        compactor.set(settings, offload);
-        compactor
+        compactor.set(settings);
+        Arc::new(compactor)
     }
 
-    fn set(&self, settings: CompactionSettings, offload: &dyn Offload) {
+    pub(crate) fn set(&self, settings: CompactionSettings) {
         // Larger numbers become the largest one, which stands for no limit.
         self.limit.set(settings.bytes_per_second as i64);
 
         let mut current = self.settings.lock();
         if current.threads != settings.threads {
-            *self.pool.lock() = new_pool(&settings, offload);
+            *self.pool.lock() = new_pool(&settings, &self.replicas);
         }
 
         *current = settings;
@@ -136,46 +135,15 @@ impl Compactor {
     fn settings(&self) -> CompactionSettings {
         self.settings.lock().clone()
     }
-}
 
-fn new_pool(settings: &CompactionSettings, offload: &dyn Offload) -> Arc<dyn Offload> {
-    offload.pool("compaction", settings.threads)
-}
-
-/// Compacts logs until the manager is dropped.
-pub(crate) async fn run(manager: Weak<ReplicaManager>) {
-    loop {
-        let Some(manager) = manager.upgrade() else {
-            return;
-        };
-
-        let settings = manager.compactor().settings();
-        let has_compacted =
-            settings.is_enabled && settings.threads > 0 && manager.compact_logs(&settings).await;
-        drop(manager);
-
-        if !has_compacted {
-            tokio::time::sleep(settings.backoff.max(BACKOFF_MIN)).await;
-        }
-    }
-}
-
-impl ReplicaManager {
-    /// Applies a change of `log.cleaner.*`.
-    pub fn set_compaction(&self, settings: CompactionSettings) {
-        self.compactor().set(settings, &*self.environment().offload);
-    }
-
-    /// Returns the figures of the last compaction and the last check.
-    #[must_use]
-    pub fn compaction_figures(&self) -> CompactionFigures {
-        let compactor = self.compactor();
-        let uncleanable = compactor.uncleanable.lock().clone();
+    /// See [`ReplicaManager::compaction_figures`](crate::ReplicaManager::compaction_figures).
+    pub(crate) fn compaction_figures(&self) -> CompactionFigures {
+        let uncleanable = self.uncleanable.lock().clone();
         let in_directory = |directory: &Arc<HostedDirectory>| {
             let partitions = if uncleanable.is_empty() {
                 Vec::new()
             } else {
-                self.partitions_in(directory)
+                self.replicas.partitions_in(directory)
             };
             let sizes = partitions
                 .iter()
@@ -187,22 +155,27 @@ impl ReplicaManager {
         };
 
         CompactionFigures {
-            uncleanable: self.directories().iter().map(in_directory).collect(),
-            since_last_check_ms: u64::try_from(compactor.checked_at.lock().elapsed().as_millis())
+            uncleanable: self
+                .replicas
+                .directories()
+                .iter()
+                .map(in_directory)
+                .collect(),
+            since_last_check_ms: u64::try_from(self.checked_at.lock().elapsed().as_millis())
                 .unwrap_or(u64::MAX),
-            ..compactor.figures.lock().clone()
+            ..self.figures.lock().clone()
         }
     }
 
     /// Compacts all logs that need it. Returns whether there was one, so that more may have become due.
     async fn compact_logs(self: &Arc<Self>, settings: &CompactionSettings) -> bool {
         let waiting = self.logs_to_compact().await;
-        *self.compactor().checked_at.lock() = Instant::now();
+        *self.checked_at.lock() = Instant::now();
         if waiting.is_empty() {
             return false;
         }
 
-        self.compare_clocks().await;
+        self.replicas.compare_clocks().await;
 
         let threads = settings.threads.min(waiting.len());
         let buffer_bytes = settings.buffer_bytes / settings.threads;
@@ -220,9 +193,11 @@ impl ReplicaManager {
 
         let has_compacted = join_all(lanes).await.contains(&true);
 
-        let written = self.directories().iter().map(|directory| {
-            directory
-                .unless_failed(self.write_checkpoint_if_due(directory, Checkpoint::CleanedEnds))
+        let written = self.replicas.directories().iter().map(|directory| {
+            directory.unless_failed(
+                self.replicas
+                    .write_checkpoint_if_due(directory, Checkpoint::CleanedEnds),
+            )
         });
         join_all(written).await;
 
@@ -235,25 +210,29 @@ impl ReplicaManager {
         partition: Arc<Partition>,
         buffer_bytes: usize,
     ) -> bool {
-        let compactor = self.compactor();
-        let pool = Arc::clone(&compactor.pool.lock());
-        let manager = Arc::clone(self);
+        let pool = Arc::clone(&self.pool.lock());
+        let compactor = Arc::clone(self);
         let directory = Arc::clone(partition.directory());
         let compacted = directory
-            .unless_failed(pool.run(move || manager.compact_log(&partition, buffer_bytes)));
+            .unless_failed(pool.run(move || compactor.compact_log(&partition, buffer_bytes)));
         if let Some(has_compacted) = compacted.await {
             return has_compacted;
         }
 
         // A thread may hang with the disk. The other directories need a new one.
-        *compactor.pool.lock() = new_pool(&compactor.settings(), &*self.environment().offload);
+        *self.pool.lock() = new_pool(&self.settings(), &self.replicas);
         false
     }
 
     /// Returns the partitions whose logs need compaction, the most urgent one last.
     async fn logs_to_compact(self: &Arc<Self>) -> Vec<Arc<Partition>> {
+        let compactor = Arc::clone(self);
+        let search = move |_: &HostedReplicas, directory: &Arc<HostedDirectory>| {
+            compactor.logs_to_compact_in(directory)
+        };
         let found = self
-            .ask_directories(Some(SEARCH_MAX), Self::logs_to_compact_in)
+            .replicas
+            .ask_directories(Some(SEARCH_MAX), search)
             .await;
         let mut waiting: Vec<_> = found
             .into_iter()
@@ -263,7 +242,7 @@ impl ReplicaManager {
         waiting.sort_by(|(a, _), (b, _)| a.total_cmp(b));
 
         let dirtiest = waiting.last().map_or(0.0, |(dirty_ratio, _)| *dirty_ratio);
-        self.compactor().figures.lock().dirty_percent = dirtiest * 100.0;
+        self.figures.lock().dirty_percent = dirtiest * 100.0;
         waiting
             .into_iter()
             .map(|(_, partition)| partition)
@@ -276,26 +255,19 @@ impl ReplicaManager {
         let compacted = |partition: &Arc<Partition>| {
             partition.config().cleanup_policy.compact && !partition.is_resyncing()
         };
-        for partition in self.partitions_in(directory).into_iter().filter(compacted) {
-            let is_uncleanable = self
-                .compactor()
-                .uncleanable
-                .lock()
-                .contains(&identity(&partition));
+        for partition in self
+            .replicas
+            .partitions_in(directory)
+            .into_iter()
+            .filter(compacted)
+        {
+            let is_uncleanable = self.uncleanable.lock().contains(&identity(&partition));
             if is_uncleanable {
                 continue;
             }
 
-            let end = partition
-                .reader()
-                .compactable_end(partition.high_watermark());
-            let now_ms = partition
-                .expiry_time_ms()
-                .unwrap_or_else(|| self.timestamp_ms());
-            match partition.with_open_log(|log| log.compaction_need(end, now_ms)) {
-                Some(Ok(Some(dirty_ratio))) => waiting.push((dirty_ratio, partition)),
-                Some(Err(error)) => partition.fail(&error),
-                Some(Ok(None)) | None => {}
+            if let Some(dirty_ratio) = partition.compaction_need() {
+                waiting.push((dirty_ratio, partition));
             }
         }
 
@@ -306,7 +278,7 @@ impl ReplicaManager {
     fn compact_log(&self, partition: &Arc<Partition>, buffer_bytes: usize) -> bool {
         let error = match self.try_to_compact(partition, buffer_bytes) {
             Ok(()) => {
-                *self.compactor().is_disk_full.lock() = false;
+                *self.is_disk_full.lock() = false;
                 return true;
             }
             // The files of a closed partition may be gone.
@@ -318,7 +290,7 @@ impl ReplicaManager {
         match error {
             CompactionError::Stopped => {}
             CompactionError::Storage(error) if error.kind() == std::io::ErrorKind::StorageFull => {
-                if !std::mem::replace(&mut *self.compactor().is_disk_full.lock(), true) {
+                if !std::mem::replace(&mut *self.is_disk_full.lock(), true) {
                     tracing::warn!(%topic_partition, "cannot compact a log: the disk is full; trying again later");
                 }
             }
@@ -331,10 +303,7 @@ impl ReplicaManager {
                     %error,
                     "cannot compact a log; it keeps all its records, and is tried again after a repair or a restart"
                 );
-                self.compactor()
-                    .uncleanable
-                    .lock()
-                    .insert(identity(partition));
+                self.uncleanable.lock().insert(identity(partition));
 
                 // Last, because the end of the repair lets the compaction try again.
                 match error {
@@ -356,18 +325,13 @@ impl ReplicaManager {
         partition: &Arc<Partition>,
         buffer_bytes: usize,
     ) -> Result<(), CompactionError> {
-        let compaction = partition
-            .choose_compaction()?
-            .ok_or(CompactionError::Stopped)?;
-        let Err(error) = self.rewrite(partition, &compaction, buffer_bytes) else {
+        let running = RunningCompaction::begin(partition)?.ok_or(CompactionError::Stopped)?;
+        let Err(error) = self.rewrite(partition, &running, buffer_bytes) else {
             return Ok(());
         };
 
-        let has_lost_segments =
-            partition.with_open_log(|log| log.has_lost_segments_of(&compaction)) == Some(true);
-
         // If the files are gone, so is the reason for an error.
-        Err(if has_lost_segments {
+        Err(if running.has_lost_segments() {
             CompactionError::Stopped
         } else {
             error
@@ -377,7 +341,7 @@ impl ReplicaManager {
     /// Counts what was read and written, and pauses while the rate is above the limit. Returns whether the partition is
     /// still open.
     fn pace(&self, partition: &Partition, size_bytes: usize) -> bool {
-        let limit = &self.compactor().limit;
+        let limit = &self.limit;
         limit.record(size_bytes);
 
         // Not measured by the clock, which stands still during simulated work.
@@ -386,7 +350,7 @@ impl ReplicaManager {
             .map_or(Duration::ZERO, |until| until.duration_since(Instant::now()));
         while !left.is_zero() && !partition.is_closed() && limit.blocked_until().is_some() {
             let pause = left.min(RATE_PAUSE_MAX);
-            self.environment().offload.pause(pause);
+            self.replicas.environment().offload.pause(pause);
             left -= pause;
         }
 
@@ -396,17 +360,18 @@ impl ReplicaManager {
     fn rewrite(
         &self,
         partition: &Arc<Partition>,
-        compaction: &Compaction,
+        running: &RunningCompaction<'_>,
         buffer_bytes: usize,
     ) -> Result<(), CompactionError> {
+        let compaction = running.work();
         let started = Instant::now();
         let goes_on =
             |size_bytes: usize| self.pace(partition, size_bytes) && !partition.is_resyncing();
 
         let mut seed = [0; 8];
-        self.environment().randomness.fill(&mut seed);
+        self.replicas.environment().randomness.fill(&mut seed);
 
-        let fill_max = self.compactor().settings().buffer_fill_max;
+        let fill_max = self.settings().buffer_fill_max;
         let memory = KeyMemory {
             bytes_max: buffer_bytes,
             fill_max,
@@ -420,17 +385,17 @@ impl ReplicaManager {
         for group in compaction.groups(&keys) {
             let segment =
                 without_panic(|| compaction.rewrite(group, &keys, &mut transactions, &goes_on))?;
-            partition.replace_segments(&segment)?;
+            running.replace_segments(&segment)?;
 
             let (after, before) = segment.sizes_bytes();
             size_after += after;
             size_before += before;
         }
 
-        partition.with_open_log(|log| log.on_compacted(compaction, &keys));
+        running.finish(&keys);
 
         {
-            let mut figures = self.compactor().figures.lock();
+            let mut figures = self.figures.lock();
             figures.recopy_percent = 100.0 * size_after as f64 / size_before.max(1) as f64;
             figures.buffer_percent = 100.0 * keys.size_bytes() as f64 / buffer_bytes.max(1) as f64;
             figures.seconds = started.elapsed().as_secs_f64();
@@ -451,59 +416,28 @@ impl ReplicaManager {
     }
 }
 
-impl Partition {
-    /// Puts a compacted segment in the place of those from which it was made. Blocks.
-    fn replace_segments(&self, compacted: &CompactedSegment) -> Result<(), CompactionError> {
-        let mut log = self.lock_log();
-        match log.remove(Removal::Compaction(compacted)) {
-            Ok(()) => Ok(()),
-            Err(RemovalError::Storage(error)) => Err(error.into()),
-            // The folder may belong to another partition by now. Otherwise, the next start removes the new files.
-            Err(_) if self.is_closed() => Err(CompactionError::Stopped),
-            Err(RemovalError::Outdated | RemovalError::Forbidden(_)) => {
-                log.discard_compacted(compacted);
-                Err(CompactionError::Stopped)
-            }
-        }
-    }
+fn new_pool(settings: &CompactionSettings, replicas: &HostedReplicas) -> Arc<dyn Offload> {
+    replicas
+        .environment()
+        .offload
+        .pool("compaction", settings.threads)
+}
 
-    /// Flushes the log, and chooses the segments to compact. Returns `None` if there is nothing to do. Blocks.
-    pub(crate) fn choose_compaction(&self) -> std::io::Result<Option<Compaction>> {
-        let own_ms = self.environment.clock.now_ms();
-        let expiry_time_ms = self.expiry_time_ms();
-        if expiry_time_ms.is_none() && self.config().min_compaction_lag_ms > 0 {
-            return Ok(None);
-        }
-
-        let clocks = &self.shared.clocks;
-        let now_ms = expiry_time_ms.unwrap_or_else(|| clocks.corrected(own_ms));
-        let stable_end = self.reader().compactable_end(self.last_stable_offset());
-        self.flush_log()?;
-
-        let choose = |log: &mut PartitionLog| {
-            if self.is_resyncing() {
-                Ok(None)
-            } else {
-                log.compaction(stable_end, now_ms)
-            }
-        };
-        let Some(mut compaction) = self.with_open_log(choose).transpose()?.flatten() else {
-            return Ok(None);
+/// Compacts logs until the compactor is dropped.
+pub(crate) async fn run(compactor: Weak<Compactor>) {
+    loop {
+        let Some(compactor) = compactor.upgrade() else {
+            return;
         };
 
-        if let Some(leader) = self.leader_state()
-            && let Some(offset) = leader.deletes_needed_from(Instant::now())
-        {
-            compaction.retain_deletes_from(offset);
-        }
+        let settings = compactor.settings();
+        let has_compacted =
+            settings.is_enabled && settings.threads > 0 && compactor.compact_logs(&settings).await;
+        drop(compactor);
 
-        if expiry_time_ms.is_none() {
-            compaction.retain_deletes_from(Offset(0));
+        if !has_compacted {
+            tokio::time::sleep(settings.backoff.max(BACKOFF_MIN)).await;
         }
-
-        // Tombstones keep the time of their expiry when the clock is corrected.
-        compaction.retain_new_deletes_since(clocks.latest_possible(own_ms));
-        Ok(Some(compaction))
     }
 }
 

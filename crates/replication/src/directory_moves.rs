@@ -26,7 +26,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use dohle_log::{CopyError, CopyProgress, CopySource, LogCopy, MoveRecord};
+use dohle_log::{CopyError, CopySource, LogCopy, MoveRecord};
 use dohle_model::{DirectoryId, Offset, PartitionIndex, TopicId, TopicPartition};
 use dohle_seams::{Fault, Offload, OffloadExt, RandomnessExt};
 use parking_lot::Mutex;
@@ -37,10 +37,12 @@ use tokio::time::Instant;
 use crate::directories::SHORTAGE_DELAY;
 use crate::directories::folders::{FolderError, FolderRemoval, RemovedFolder};
 use crate::directories::hosted_directory::{Checkpoint, HostedDirectory};
-use crate::partition::Partition;
+use crate::partition::moving::{MoveSource, PausedFlushes};
 use crate::partition::removal::partial_change;
-use crate::replica_manager::ReplicaManager;
-use crate::replica_manager::directory_description::ReplicaDescription;
+use crate::partition::{Partition, PartitionKey};
+use crate::replicas::HostedReplicas;
+use crate::replicas::moving::Move;
+use crate::replicas::moving::Phase;
 use crate::traffic::rate_limit::RateLimit;
 
 /// How much is copied at a time.
@@ -58,8 +60,6 @@ const THROTTLE_CHECK: Duration = Duration::from_secs(1);
 const REPLICAS_AT_ONCE: usize = 64;
 /// The shortest time for which the old folder is kept, so that the controller has learned of the new one.
 const OLD_FOLDER_KEPT_MS: i64 = 30_000;
-
-type Key = (TopicId, PartitionIndex);
 
 /// Why a move has ended without success. The replica stays where it was.
 #[derive(Debug, thiserror::Error)]
@@ -85,80 +85,6 @@ enum Switch {
     TooMuchMissing,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
-    Copying,
-    /// The folders are being renamed. A move that is cancelled now ends only if this fails.
-    Switching {
-        is_cancelled: bool,
-    },
-    Cancelled,
-    /// The partition is in the target directory.
-    Done,
-}
-
-/// A replica on its way to another log directory.
-struct Move {
-    partition: Arc<Partition>,
-    target: Arc<HostedDirectory>,
-    /// The digits in the names of the folders.
-    unique: String,
-    /// The phase of the move. It is never locked while the disk works.
-    phase: Mutex<Phase>,
-    cancelled: Notify,
-    /// Whether the checkpoints of the target contain the partition.
-    is_arriving: AtomicBool,
-    copied_bytes: AtomicU64,
-    copied_end: AtomicI64,
-}
-
-impl Move {
-    fn key(&self) -> Key {
-        (self.partition.topic_id(), self.partition.index())
-    }
-
-    fn is_over(&self) -> bool {
-        matches!(*self.phase.lock(), Phase::Cancelled | Phase::Done)
-    }
-
-    /// Ends the move. Returns whether it is certain that the replica stays where it is.
-    fn cancel(&self) -> bool {
-        let mut phase = self.phase.lock();
-        if let Phase::Switching { is_cancelled } = &mut *phase {
-            *is_cancelled = true;
-        }
-
-        if *phase == Phase::Copying {
-            *phase = Phase::Cancelled;
-            self.cancelled.notify_one();
-        }
-
-        *phase == Phase::Cancelled
-    }
-
-    /// Ends the renaming of folders.
-    fn end_switch(&self, is_done: bool) {
-        let mut phase = self.phase.lock();
-        *phase = match *phase {
-            _ if is_done => Phase::Done,
-            Phase::Switching { is_cancelled: true } => Phase::Cancelled,
-            _ => Phase::Copying,
-        };
-    }
-
-    /// The number of records that the copy lacks.
-    fn lag(&self) -> i64 {
-        self.partition.reader().log_end_offset().0 - self.copied_end.load(Ordering::Relaxed)
-    }
-
-    fn note(&self, progress: &CopyProgress) {
-        self.copied_bytes
-            .store(progress.size_bytes, Ordering::Relaxed);
-        self.copied_end
-            .store(progress.end_offset.0, Ordering::Relaxed);
-    }
-}
-
 /// The next action of a move.
 enum NextStep {
     /// Go on after the limit permits.
@@ -172,11 +98,12 @@ enum NextStep {
 
 /// The moves of a broker.
 pub(crate) struct DirectoryMoves {
+    replicas: Arc<HostedReplicas>,
     /// The threads of the moves. A move waits for two disks, so no other work may wait for it.
     pool: Arc<dyn Offload>,
     /// `replica.alter.log.dirs.io.max.bytes.per.second`
     pub(crate) limit: RateLimit,
-    running: Mutex<BTreeMap<Key, Arc<Move>>>,
+
     is_stopped: AtomicBool,
     /// How many replicas move at a time: one for each directory, as in Kafka.
     slots: Arc<Semaphore>,
@@ -187,15 +114,18 @@ pub(crate) struct DirectoryMoves {
     moved: Mutex<BTreeSet<TopicId>>,
     has_moved: Notify,
     /// The replicas that had moved to a directory that is offline now.
-    offline: Mutex<BTreeMap<Key, DirectoryId>>,
+    offline: Mutex<BTreeMap<PartitionKey, DirectoryId>>,
 }
 
 impl DirectoryMoves {
-    pub(crate) fn new(limit: RateLimit, directories: usize, offload: &dyn Offload) -> Self {
-        Self {
-            pool: offload.pool("moves", directories),
+    pub(crate) fn new(replicas: &Arc<HostedReplicas>, limit: RateLimit) -> Arc<Self> {
+        let directories = replicas.directories().len();
+
+        Arc::new(Self {
+            replicas: Arc::clone(replicas),
+            pool: replicas.environment().offload.pool("moves", directories),
             limit,
-            running: Mutex::default(),
+
             is_stopped: AtomicBool::new(false),
             slots: Arc::new(Semaphore::new(directories.max(1))),
             tasks: Mutex::default(),
@@ -203,13 +133,13 @@ impl DirectoryMoves {
             moved: Mutex::default(),
             has_moved: Notify::new(),
             offline: Mutex::default(),
-        }
+        })
     }
 
     /// Ends all moves. Interrupted ones begin again at the next start.
     pub(crate) async fn stop(&self) {
         {
-            let running = self.running.lock();
+            let running = self.replicas.moving().lock();
             self.is_stopped.store(true, Ordering::Relaxed);
             for it in running.values() {
                 it.cancel();
@@ -218,39 +148,6 @@ impl DirectoryMoves {
 
         let mut tasks = std::mem::take(&mut *self.tasks.lock());
         while tasks.join_next().await.is_some() {}
-    }
-
-    fn to(&self, directory: &Arc<HostedDirectory>) -> Vec<Arc<Move>> {
-        let running = self.running.lock();
-        running
-            .values()
-            .filter(|it| Arc::ptr_eq(&it.target, directory) && !it.is_over())
-            .cloned()
-            .collect()
-    }
-
-    /// The replicas that may move to a directory at any moment.
-    pub(crate) fn arriving_in(&self, directory: &Arc<HostedDirectory>) -> Vec<Arc<Partition>> {
-        let moves = self.to(directory);
-        let arriving = moves
-            .iter()
-            .filter(|it| it.is_arriving.load(Ordering::Relaxed));
-        arriving.map(|it| Arc::clone(&it.partition)).collect()
-    }
-
-    /// Describes the copies that grow in a directory.
-    pub(crate) fn describe_future(
-        &self,
-        directory: &Arc<HostedDirectory>,
-    ) -> Vec<ReplicaDescription> {
-        let describe = |it: &Arc<Move>| ReplicaDescription {
-            topic_partition: it.partition.topic_partition().clone(),
-            size_bytes: it.copied_bytes.load(Ordering::Relaxed),
-            offset_lag: it.lag(),
-            is_future: true,
-        };
-
-        self.to(directory).iter().map(describe).collect()
     }
 
     /// Lets the controller learn where the replicas of a topic are.
@@ -263,20 +160,20 @@ impl DirectoryMoves {
     pub(crate) fn take_preferred(&self, topic_partition: &TopicPartition) -> Option<DirectoryId> {
         self.preferred.lock().remove(topic_partition)
     }
-}
 
-impl ReplicaManager {
-    /// Creates the replica in `directory` when it is placed on this broker.
-    pub fn prefer_directory(&self, topic_partition: TopicPartition, directory: &HostedDirectory) {
-        self.moves()
-            .preferred
+    /// See [`ReplicaManager::prefer_directory`](crate::ReplicaManager::prefer_directory).
+    pub(crate) fn prefer_directory(
+        &self,
+        topic_partition: TopicPartition,
+        directory: &HostedDirectory,
+    ) {
+        self.preferred
             .lock()
             .insert(topic_partition, directory.id());
     }
 
-    /// Moves replicas to other log directories, in the background. A replica that is on its way to a third directory
-    /// changes its target, and one that is in the right directory already stays there.
-    pub async fn move_replicas(
+    /// See [`ReplicaManager::move_replicas`](crate::ReplicaManager::move_replicas).
+    pub(crate) async fn move_replicas(
         self: &Arc<Self>,
         moves: Vec<(Arc<Partition>, Arc<HostedDirectory>)>,
     ) {
@@ -289,9 +186,8 @@ impl ReplicaManager {
     }
 
     fn move_replica(self: &Arc<Self>, partition: &Arc<Partition>, target: &Arc<HostedDirectory>) {
-        let moves = self.moves();
-        let mut running = moves.running.lock();
-        if moves.is_stopped.load(Ordering::Relaxed) {
+        let mut running = self.replicas.moving().lock();
+        if self.is_stopped.load(Ordering::Relaxed) {
             return;
         }
 
@@ -310,7 +206,7 @@ impl ReplicaManager {
             return;
         }
 
-        let unique = hex::encode(self.environment().randomness.uuid().0);
+        let unique = hex::encode(self.replicas.environment().randomness.uuid().0);
         let started = Arc::new(Move {
             partition: Arc::clone(partition),
             target: Arc::clone(target),
@@ -323,36 +219,32 @@ impl ReplicaManager {
         });
         running.insert(key, Arc::clone(&started));
 
-        let mut tasks = moves.tasks.lock();
+        let mut tasks = self.tasks.lock();
         while tasks.try_join_next().is_some() {}
-        let run = run(Arc::downgrade(self), Arc::clone(&moves.slots), started);
-        tasks.spawn_on(run, &self.environment().control_runtime);
+        let run = run(Arc::downgrade(self), Arc::clone(&self.slots), started);
+        tasks.spawn_on(run, &self.replicas.environment().control_runtime);
     }
 
-    /// The largest number of records that a replica on its way to another log directory still has to copy.
-    #[must_use]
-    pub fn directory_moves_lag(&self) -> i64 {
-        let running = self.moves().running.lock();
+    /// See [`ReplicaManager::directory_moves_lag`](crate::ReplicaManager::directory_moves_lag).
+    pub(crate) fn directory_moves_lag(&self) -> i64 {
+        let running = self.replicas.moving().lock();
         running.values().map(|it| it.lag()).max().unwrap_or(0)
     }
 
-    /// Returns the topics of replicas that are in other directories than before. Waits until there are any.
-    pub async fn moved_topics(&self) -> BTreeSet<TopicId> {
+    /// See [`ReplicaManager::moved_topics`](crate::ReplicaManager::moved_topics).
+    pub(crate) async fn moved_topics(&self) -> BTreeSet<TopicId> {
         loop {
-            let moved = std::mem::take(&mut *self.moves().moved.lock());
+            let moved = std::mem::take(&mut *self.moved.lock());
             if !moved.is_empty() {
                 return moved;
             }
-            self.moves().has_moved.notified().await;
+            self.has_moved.notified().await;
         }
     }
 
-    /// The replicas that are not served because they had just moved to a directory that is offline now, with its id.
-    /// The controller may not know yet.
-    #[must_use]
-    pub fn moved_offline(&self) -> Vec<(TopicId, PartitionIndex, DirectoryId)> {
-        self.moves()
-            .offline
+    /// See [`ReplicaManager::moved_offline`](crate::ReplicaManager::moved_offline).
+    pub(crate) fn moved_offline(&self) -> Vec<(TopicId, PartitionIndex, DirectoryId)> {
+        self.offline
             .lock()
             .iter()
             .map(|((topic, index), directory)| (*topic, *index, *directory))
@@ -366,11 +258,8 @@ impl ReplicaManager {
         copy: &mut Option<LogCopy>,
         attempts: &mut u32,
     ) -> Result<NextStep, MoveError> {
-        let now_ms = self.environment().clock.now_ms();
-        let source = it
-            .partition
-            .with_open_log(|log| log.copy_source(now_ms))
-            .ok_or(MoveError::Stopped)?;
+        let now_ms = self.replicas.environment().clock.now_ms();
+        let source = MoveSource::of(&it.partition, now_ms).ok_or(MoveError::Stopped)?;
 
         if let Some(reason) = it.target.failure() {
             return Err(MoveError::Target(io::Error::other(
@@ -389,13 +278,7 @@ impl ReplicaManager {
             return Ok(NextStep::Wait);
         }
 
-        let step = self.try_to_advance(it, copy, &source, attempts);
-        let is_unchanged = || {
-            let has_changed = it
-                .partition
-                .with_open_log(|log| log.has_changed_since(&source));
-            has_changed == Some(false)
-        };
+        let step = self.try_to_advance(it, copy, source.files(), attempts);
         match step {
             Err(MoveError::Source(error) | MoveError::Target(error))
                 if Fault::of(&error) == Fault::Shortage =>
@@ -403,7 +286,7 @@ impl ReplicaManager {
                 Ok(NextStep::Wait)
             }
             // The segment was replaced or truncated meanwhile.
-            Err(MoveError::Source(_)) if !is_unchanged() => {
+            Err(MoveError::Source(_)) if !source.is_current() => {
                 Ok(NextStep::Continue { copied_bytes: 0 })
             }
             other => other,
@@ -427,7 +310,6 @@ impl ReplicaManager {
 
         // At most what the limit permits in a second, so that the rate is even.
         let limit = self
-            .moves()
             .limit
             .get()
             .and_then(|limit| usize::try_from(limit).ok());
@@ -488,7 +370,7 @@ impl ReplicaManager {
         source: &CopySource,
         is_in_haste: bool,
     ) -> Result<Switch, MoveError> {
-        let disk = &*self.environment().disk;
+        let disk = &*self.replicas.environment().disk;
         let Move {
             partition, target, ..
         } = it;
@@ -506,15 +388,17 @@ impl ReplicaManager {
 
         it.is_arriving.store(true, Ordering::Relaxed);
         for checkpoint in Checkpoint::ALL {
-            self.write_checkpoint(target, checkpoint)
+            self.replicas
+                .write_checkpoint(target, checkpoint)
                 .map_err(MoveError::Target)?;
         }
-        // The lock is held until the new names are durable.
-        let flushing = partition.flushing.lock();
+
+        // Flushes wait until the new names are durable.
+        let flushes = PausedFlushes::begin(partition);
 
         // If the target hangs now, the partition does, too, until the target counts as failed.
         let operation = target.operation();
-        let Some((old_folder, pause)) = self.switch(it, copy, is_in_haste)? else {
+        let Some((old_folder, pause)) = self.switch(it, &flushes, copy, is_in_haste)? else {
             return Ok(Switch::TooMuchMissing);
         };
 
@@ -534,25 +418,27 @@ impl ReplicaManager {
         }
 
         drop(operation);
-        drop(flushing);
+        drop(flushes);
 
         // Already reported: a failure has taken the directory offline.
         let _ = partition.flush_log();
 
         for checkpoint in Checkpoint::ALL {
             if from.failure().is_none() {
-                let _ = self.write_checkpoint(&from, checkpoint);
+                let _ = self.replicas.write_checkpoint(&from, checkpoint);
             }
         }
         if target.failure().is_none() {
-            let _ = self.write_checkpoint(target, Checkpoint::CleanedEnds);
+            let _ = self
+                .replicas
+                .write_checkpoint(target, Checkpoint::CleanedEnds);
         }
 
         let delay_ms = partition
             .config()
             .file_delete_delay_ms
             .max(OLD_FOLDER_KEPT_MS);
-        from.delete_folders_later(self.environment(), vec![old_folder], delay_ms);
+        from.delete_folders_later(self.replicas.environment(), vec![old_folder], delay_ms);
 
         tracing::info!(
             topic_partition = %partition.topic_partition(),
@@ -571,25 +457,21 @@ impl ReplicaManager {
     fn switch(
         &self,
         it: &Move,
+        flushes: &PausedFlushes<'_>,
         copy: &mut LogCopy,
         is_in_haste: bool,
     ) -> Result<Option<(RemovedFolder, Duration)>, MoveError> {
         let Move {
             partition, target, ..
         } = it;
-        let now_ms = self.environment().clock.now_ms();
-        let source = partition
-            .with_open_log(|log| log.copy_source(now_ms))
-            .ok_or(MoveError::Stopped)?;
+        let now_ms = self.replicas.environment().clock.now_ms();
+        let source = MoveSource::of(partition, now_ms).ok_or(MoveError::Stopped)?;
         let bytes_max = usize::try_from(LOCKED_BYTES_MAX_IN_HASTE).expect("it fits");
-        let progress = copy.advance(&source, bytes_max)?;
+        let progress = copy.advance(source.files(), bytes_max)?;
         it.note(&progress);
 
-        let mut log = partition.lock_log();
+        let mut log = flushes.pause_log().ok_or(MoveError::Stopped)?;
         let locked = Instant::now();
-        if partition.is_closed() {
-            return Err(MoveError::Stopped);
-        }
 
         if is_in_haste {
             let source = log.copy_source(now_ms);
@@ -615,8 +497,7 @@ impl ReplicaManager {
         let (old_folder, folder) = self
             .rename_folders(it, copy)
             .inspect_err(|_| it.end_switch(false))?;
-        log.continue_in(copy, folder);
-        partition.set_directory(target);
+        log.continue_in(copy, folder, target);
         drop(renaming);
 
         // Only now, so that at any time one of the two directories has the partition in its checkpoints.
@@ -626,25 +507,24 @@ impl ReplicaManager {
 
     /// Cleans up after a move, and takes a directory offline whose disk has failed. Blocks.
     fn end_move(&self, it: &Arc<Move>, ended: Result<(), MoveError>) {
-        let moves = self.moves();
         {
-            let mut running = moves.running.lock();
+            let mut running = self.replicas.moving().lock();
             if running
-                .get(&it.key())
+                .get(&it.partition.key())
                 .is_some_and(|listed| Arc::ptr_eq(listed, it))
             {
-                running.remove(&it.key());
+                running.remove(&it.partition.key());
             }
         }
 
         let Err(error) = ended else {
-            moves.note_directory(it.partition.topic_id());
+            self.note_directory(it.partition.topic_id());
             return;
         };
 
         if it.is_arriving.load(Ordering::Relaxed) {
             // These entries must not apply to a later partition with the same name.
-            self.write_all_checkpoints(&it.target);
+            self.replicas.write_all_checkpoints(&it.target);
         }
 
         let topic_partition = it.partition.topic_partition();
@@ -679,19 +559,19 @@ impl ReplicaManager {
 
         // The next start completes a move whose copy is the only log.
         let is_only_log = matches!(error, MoveError::Stranded(_));
-        if it.target.failure().is_some() || moves.is_stopped.load(Ordering::Relaxed) || is_only_log
-        {
+        if it.target.failure().is_some() || self.is_stopped.load(Ordering::Relaxed) || is_only_log {
             return;
         }
 
         let removal = FolderRemoval::AbandonedMove { unique: &it.unique };
         match it
             .target
-            .remove_folder(self.environment(), topic_partition, removal)
+            .remove_folder(self.replicas.environment(), topic_partition, removal)
         {
-            Ok(folder) => it
-                .target
-                .delete_folders_later(self.environment(), vec![folder], 0),
+            Ok(folder) => {
+                it.target
+                    .delete_folders_later(self.replicas.environment(), vec![folder], 0)
+            }
             Err(FolderError::Storage(error)) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => {
                 tracing::warn!(%topic_partition, %to, %error, "cannot remove the copy of a replica yet")
@@ -716,11 +596,12 @@ impl ReplicaManager {
             successor: copy.path(),
             unique: Some(&it.unique),
         };
-        let old_folder = match source.remove_folder(self.environment(), topic_partition, removal) {
-            Ok(folder) => folder,
-            Err(FolderError::Storage(error)) => return Err(MoveError::Source(error)),
-            Err(refusal) => return Err(MoveError::Target(refusal.into())),
-        };
+        let old_folder =
+            match source.remove_folder(self.replicas.environment(), topic_partition, removal) {
+                Ok(folder) => folder,
+                Err(FolderError::Storage(error)) => return Err(MoveError::Source(error)),
+                Err(refusal) => return Err(MoveError::Target(refusal.into())),
+            };
 
         let error = match target.log_directory().adopt(copy.path(), topic_partition) {
             Ok(new_folder) => return Ok((old_folder, new_folder)),
@@ -748,7 +629,7 @@ impl From<CopyError> for MoveError {
 }
 
 /// Moves one replica.
-async fn run(manager: Weak<ReplicaManager>, slots: Arc<Semaphore>, it: Arc<Move>) {
+async fn run(moves: Weak<DirectoryMoves>, slots: Arc<Semaphore>, it: Arc<Move>) {
     let slot = tokio::select! {
         slot = slots.acquire_owned() => Some(slot.expect("never closed")),
         () = it.cancelled.notified() => None,
@@ -757,31 +638,31 @@ async fn run(manager: Weak<ReplicaManager>, slots: Arc<Semaphore>, it: Arc<Move>
     let mut copy = None;
     let mut attempts = 0;
     let ended = loop {
-        let Some(manager) = manager.upgrade() else {
+        let Some(moves) = moves.upgrade() else {
             return;
         };
         if it.is_over() {
             break Err(MoveError::Stopped);
         }
 
-        let blocked_until = manager.moves().limit.blocked_until();
+        let blocked_until = moves.limit.blocked_until();
         let resume_at = if let Some(until) = blocked_until {
             until.min(Instant::now() + THROTTLE_CHECK)
         } else {
             let step = {
-                let manager = Arc::clone(&manager);
+                let moves = Arc::clone(&moves);
                 let it = Arc::clone(&it);
                 move || {
-                    let next = manager.advance_move(&it, &mut copy, &mut attempts);
+                    let next = moves.advance_move(&it, &mut copy, &mut attempts);
                     (copy, attempts, next)
                 }
             };
 
             let next;
-            (copy, attempts, next) = manager.moves().pool.run(step).await;
+            (copy, attempts, next) = moves.pool.run(step).await;
             match next {
                 Ok(NextStep::Continue { copied_bytes }) => {
-                    manager.moves().limit.record(copied_bytes);
+                    moves.limit.record(copied_bytes);
                     continue;
                 }
                 Ok(NextStep::Wait) => Instant::now() + SHORTAGE_DELAY,
@@ -790,7 +671,7 @@ async fn run(manager: Weak<ReplicaManager>, slots: Arc<Semaphore>, it: Arc<Move>
             }
         };
 
-        drop(manager);
+        drop(moves);
         tokio::select! {
             () = tokio::time::sleep_until(resume_at) => {}
             () = it.cancelled.notified() => {}
@@ -800,11 +681,11 @@ async fn run(manager: Weak<ReplicaManager>, slots: Arc<Semaphore>, it: Arc<Move>
     drop(slot);
     drop(copy);
 
-    if let Some(manager) = manager.upgrade() {
+    if let Some(moves) = moves.upgrade() {
         let end = {
-            let manager = Arc::clone(&manager);
-            move || manager.end_move(&it, ended)
+            let moves = Arc::clone(&moves);
+            move || moves.end_move(&it, ended)
         };
-        manager.moves().pool.run(end).await;
+        moves.pool.run(end).await;
     }
 }

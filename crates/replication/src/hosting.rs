@@ -14,10 +14,13 @@ pub(crate) mod strays;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use dohle_config::TopicConfig;
+use dohle_log::{OpenFiles, ProducerBudget};
 use dohle_metadata::features::{ELIGIBLE_LEADER_REPLICAS, RETAINS_DELETES};
 use dohle_metadata::founding::Founding;
 use dohle_metadata::mirrors::MirrorTopic;
@@ -28,11 +31,18 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::timeout;
 
+use crate::directories::UnopenedDirectory;
+use crate::directories::hosted_directory::HostedDirectory;
+use crate::directory_moves::DirectoryMoves;
 use crate::hosting::log_opening::Placement;
+use crate::hosting::log_opening::found_folders::FoundFolders;
 use crate::partition::leading::record_source::{MirrorLeadership, RecordSource};
 use crate::partition::{CloseReason, Partition};
-use crate::replica_manager::reported_directories::compares_logs;
-use crate::replica_manager::{ReplicaManager, StartError};
+use crate::repair::Repairs;
+use crate::repair::waiting::compares_logs;
+use crate::replicas::HostedReplicas;
+use crate::replicas::start_error::StartError;
+use crate::replicating::replica_fetcher::ReplicaFetchers;
 
 /// How long the publisher waits for the partitions that a change affects. Usually they take some milliseconds.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -43,9 +53,34 @@ const PATIENCE_WHEN_BEHIND: Duration = Duration::from_millis(50);
 /// them.
 const PARTITIONS_AT_ONCE: usize = 64;
 
-/// The partitions that are on their way to what the newest metadata wants.
-#[derive(Default)]
-pub(crate) struct PendingPartitions {
+/// Resolves a topic's configuration from its overrides.
+pub type ResolveTopicConfig = dyn Fn(&BTreeMap<String, String>) -> TopicConfig + Send + Sync;
+
+/// Whether the log directory configured with this path accepts no new partitions (KIP-1066).
+pub type IsCordoned = dyn Fn(&Path) -> bool + Send + Sync;
+
+/// What the configuration of the broker says about the logs that it opens.
+pub(crate) struct HostingSettings {
+    pub(crate) resolve_topic_config: Box<ResolveTopicConfig>,
+    pub(crate) is_cordoned: Box<IsCordoned>,
+    pub(crate) unopened_directories: Vec<UnopenedDirectory>,
+    pub(crate) producer_id_expiration_ms: AtomicI64,
+    pub(crate) producer_budget: Option<Arc<ProducerBudget>>,
+    /// At least 1.
+    pub(crate) recovery_threads_per_directory: usize,
+}
+
+/// Opens, changes and removes the replicas of this broker, until they are as the newest metadata wants them.
+pub(crate) struct Hosting {
+    replicas: Arc<HostedReplicas>,
+    moves: Arc<DirectoryMoves>,
+    repairs: Arc<Repairs>,
+    settings: HostingSettings,
+    open_files: Arc<OpenFiles>,
+    /// Whether the broker's defaults for topics have changed since the last change of the metadata.
+    has_other_defaults: AtomicBool,
+    /// The fetchers, which are locked so that a partition is never assigned twice at a time.
+    fetchers: Mutex<ReplicaFetchers>,
     state: Mutex<State>,
     /// The topics of partitions that became ready only after the publisher had stopped waiting.
     late: Mutex<BTreeSet<TopicId>>,
@@ -54,7 +89,6 @@ pub(crate) struct PendingPartitions {
 
 #[derive(Default)]
 struct State {
-    newest: Arc<Image>,
     /// The partitions that are on their way. Exactly one task works on each, and ends once nothing is left to do.
     changing: BTreeMap<TopicPartition, Change>,
     /// The topics with a log that could not be opened. The next change of any of their partitions tries again.
@@ -127,35 +161,130 @@ struct Configs {
 /// A partition with the state that it has reached, if any.
 type StepResult = (TopicPartition, Option<Placement>);
 
-impl PendingPartitions {
-    pub(crate) fn note_strays(&self, strays: BTreeSet<TopicPartition>) {
-        self.state.lock().strays = strays;
+impl Hosting {
+    pub(crate) fn new(
+        replicas: &Arc<HostedReplicas>,
+        moves: &Arc<DirectoryMoves>,
+        repairs: &Arc<Repairs>,
+        fetchers: ReplicaFetchers,
+        settings: HostingSettings,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            replicas: Arc::clone(replicas),
+            moves: Arc::clone(moves),
+            repairs: Arc::clone(repairs),
+            settings,
+            open_files: OpenFiles::of(&*replicas.environment().disk),
+            has_other_defaults: AtomicBool::new(false),
+            fetchers: Mutex::new(fetchers),
+            state: Mutex::default(),
+            late: Mutex::default(),
+            has_late: Notify::new(),
+        })
+    }
+
+    /// Brings the log directories in order, and hosts all partitions that `image` places on this broker.
+    pub(crate) async fn start(self: &Arc<Self>, image: &Arc<Image>) -> Result<(), StartError> {
+        // Nothing on the disks changes before all folders are explained.
+        let FoundFolders {
+            strays,
+            deleted_topics,
+            unsigned,
+            replaced,
+        } = self.explain_folders(image).await?;
+
+        self.forget_clean_shutdowns().await?;
+        self.state.lock().strays = strays
+            .iter()
+            .map(|(_, topic_partition)| topic_partition.clone())
+            .collect();
+        self.rename_strays(strays).await?;
+
+        let interrupted = self.moves.finish_interrupted_moves(replaced, image).await?;
+        self.host_all(image).await?;
+        self.replicas.vouch_for_segments();
+        self.replicas.replace_stale_checkpoints().await;
+
+        self.sign_folders_in_background(&unsigned, image.metadata_offset());
+        self.moves.remove_leftovers_in_background();
+        self.delete_copies_in_background(deleted_topics);
+        self.moves.repeat_moves(interrupted);
+
+        Ok(())
+    }
+
+    pub(crate) fn settings(&self) -> &HostingSettings {
+        &self.settings
+    }
+
+    pub(crate) fn open_files(&self) -> &Arc<OpenFiles> {
+        &self.open_files
+    }
+
+    pub(crate) fn fetchers(&self) -> &Mutex<ReplicaFetchers> {
+        &self.fetchers
+    }
+
+    pub(crate) fn is_cordoned(&self, directory: &HostedDirectory) -> bool {
+        (self.settings.is_cordoned)(directory.path())
+    }
+
+    pub(crate) fn topic_defaults_changed(&self) {
+        self.has_other_defaults.store(true, Ordering::Release);
+    }
+
+    fn producer_id_expiration_ms(&self) -> i64 {
+        self.settings
+            .producer_id_expiration_ms
+            .load(Ordering::Relaxed)
+    }
+
+    /// Applies a new `producer.id.expiration.ms` to all partitions, in the background.
+    pub(crate) fn set_producer_id_expiration(self: &Arc<Self>, milliseconds: i64) {
+        let before = self
+            .settings
+            .producer_id_expiration_ms
+            .swap(milliseconds, Ordering::Relaxed);
+        if before == milliseconds {
+            return;
+        }
+
+        for directory in self.replicas.directories() {
+            let hosting = Arc::clone(self);
+            let at = Arc::clone(directory);
+            directory.pools().upkeep.spawn(Box::new(move || {
+                for partition in hosting.replicas.partitions_in(&at) {
+                    partition.set_producer_id_expiration(|| hosting.producer_id_expiration_ms());
+                }
+            }));
+        }
     }
 
     fn had_stray(&self, topic_partition: &TopicPartition) -> bool {
         self.state.lock().strays.contains(topic_partition)
     }
 
-    /// Ends all changes after their current step.
+    /// Ends all changes after their current step, and stops the fetchers.
     pub(crate) fn stop(&self) {
         let mut state = self.state.lock();
         state.phase = Phase::Stopped;
         state.changing.clear();
-    }
-}
+        drop(state);
 
-impl ReplicaManager {
+        self.fetchers.lock().stop();
+    }
+
     /// Opens the logs of all partitions that `image` places on this broker, and takes over leadership where assigned.
     ///
     /// # Errors
     /// If a log cannot be opened. Partitions in offline directories are skipped.
-    pub(crate) async fn host_all(self: &Arc<Self>, image: &Arc<Image>) -> Result<(), StartError> {
+    async fn host_all(self: &Arc<Self>, image: &Arc<Image>) -> Result<(), StartError> {
         self.note_rebuild(image);
-        self.hosting().state.lock().newest = Arc::clone(image);
+        self.follow_image(image);
 
         let mut placed = Vec::new();
         for (topic, index, partition) in image.partitions() {
-            if partition.replicas.contains(&self.node_id()) {
+            if partition.replicas.contains(&self.replicas.node_id()) {
                 let topic_partition = TopicPartition {
                     topic: topic.name.clone(),
                     partition: index,
@@ -171,7 +300,7 @@ impl ReplicaManager {
 
         self.begin(placed).await.recv().await;
 
-        let mut state = self.hosting().state.lock();
+        let mut state = self.state.lock();
         state.phase = Phase::Running;
 
         // Such partitions stay offline, and must not keep the others from being served.
@@ -188,31 +317,23 @@ impl ReplicaManager {
         refusal.map_or(Ok(()), Err)
     }
 
-    /// Applies a committed change of the metadata: opens new partitions, takes over or gives up leadership, updates
-    /// configurations, and stops serving removed partitions. Their files are deleted after `file.delete.delay.ms`.
-    ///
-    /// `publish` shows the new metadata to clients. It usually runs when this broker serves the partitions that it
-    /// leads from now on, and before it gives up others, so that a client that is refused learns the new leader. A
-    /// partition that takes longer is completed in the background, see [`Self::late_topics`]. Problems are logged.
-    pub async fn apply(self: &Arc<Self>, delta: &Delta, publish: impl FnOnce()) {
+    /// See [`ReplicaManager::apply`](crate::ReplicaManager::apply).
+    pub(crate) async fn apply(self: &Arc<Self>, delta: &Delta, publish: impl FnOnce()) {
         self.note_rebuild(&delta.to);
 
         // Changes that end from now on compare their partition with this image.
-        let before = std::mem::replace(
-            &mut self.hosting().state.lock().newest,
-            Arc::clone(&delta.to),
-        );
+        let before = self.follow_image(&delta.to);
         let mut touched_brokers = delta.touched.brokers();
         if touched_brokers.any(|id| before.is_active(id) != delta.to.is_active(id)) {
-            self.shared().clocks.compare_again();
+            self.replicas.shared().clocks.compare_again();
         }
 
         let gone_brokers = delta
             .touched
             .brokers()
-            .filter(|id| *id != self.node_id() && !delta.to.is_active(*id));
+            .filter(|id| *id != self.replicas.node_id() && !delta.to.is_active(*id));
         for broker in gone_brokers {
-            for partition in self.partitions() {
+            for partition in self.replicas.partitions() {
                 partition.on_broker_gone(broker);
             }
         }
@@ -222,11 +343,11 @@ impl ReplicaManager {
         let mut gone = Vec::new();
         let mut done = 0;
         for id in delta.touched.topics() {
-            let hosted = self.topic_by_id(id);
+            let hosted = self.replicas.topic_by_id(id);
             let topic = delta.to.topic_by_id(id);
             let known = before.topic_by_id(id);
             let is_placed =
-                |partition: &PartitionImage| partition.replicas.contains(&self.node_id());
+                |partition: &PartitionImage| partition.replicas.contains(&self.replicas.node_id());
             for partition in hosted.iter().flat_map(|hosted| hosted.partitions()) {
                 let placed = topic.and_then(|topic| topic.partition(partition.index()));
                 if !placed.is_some_and(is_placed) {
@@ -234,7 +355,7 @@ impl ReplicaManager {
                 }
             }
 
-            let tries_again = self.hosting().state.lock().unopened.remove(&id);
+            let tries_again = self.state.lock().unopened.remove(&id);
             let Some(topic) = topic else { continue };
             // A partition that is added to such a topic may have existed before, and have records in the bucket.
             let may_have_past = known.is_some() && delta.to.rebuild_after(topic).is_some();
@@ -308,6 +429,7 @@ impl ReplicaManager {
         self.follow_for_a_while(after_publishing).await;
 
         let has_set_aside = self
+            .replicas
             .directories()
             .iter()
             .any(|directory| directory.set_aside_bytes() > 0);
@@ -324,20 +446,26 @@ impl ReplicaManager {
         }
     }
 
+    /// Makes `image` the newest metadata, and returns the former one. No step is being chosen meanwhile.
+    fn follow_image(&self, image: &Arc<Image>) -> Arc<Image> {
+        let _serialized = self.state.lock();
+        self.replicas.replace_image(image)
+    }
+
     /// Whether this broker leads the partition, and others do in `image`.
     fn gives_up(&self, partition: &Partition, image: &PartitionImage) -> bool {
-        image.leader != Some(self.node_id()) && partition.leader_epoch().is_some()
+        image.leader != Some(self.replicas.node_id()) && partition.leader_epoch().is_some()
     }
 
     /// The hosted partitions whose configuration has changed.
     async fn with_other_config(&self, delta: &Delta) -> Vec<Arc<Partition>> {
-        let topics: Vec<_> = if self.take_changed_defaults() {
-            self.hosted().load().iter().cloned().collect()
+        let topics: Vec<_> = if self.has_other_defaults.swap(false, Ordering::AcqRel) {
+            self.replicas.topics().load().iter().cloned().collect()
         } else {
             delta
                 .touched
                 .topic_configs()
-                .filter_map(|name| self.topic(&name))
+                .filter_map(|name| self.replicas.topic(&name))
                 .collect()
         };
 
@@ -364,7 +492,7 @@ impl ReplicaManager {
     }
 
     pub(crate) fn config_of(&self, image: &Image, topic: &TopicImage) -> TopicConfig {
-        let config = self.resolve_topic_config(&image.topic_overrides(&topic.name));
+        let config = (self.settings.resolve_topic_config)(&image.topic_overrides(&topic.name));
         let is_suspended = image
             .mirrors()
             .topic(topic.id)
@@ -384,7 +512,7 @@ impl ReplicaManager {
     /// `image`.
     fn note_rebuild(&self, image: &Image) {
         if let Some(rebuild) = image.founding().and_then(Founding::rebuild) {
-            for directory in self.directories() {
+            for directory in self.replicas.directories() {
                 directory
                     .set_aside_records()
                     .note_rebuild(rebuild.leader_epoch);
@@ -394,13 +522,11 @@ impl ReplicaManager {
 
     /// Ends the service of partitions that are no longer wanted. Touches no files.
     fn stop_serving(&self, gone: &[Arc<Partition>]) {
-        self.change_hosted(&self.hosting().state.lock(), gone.to_vec(), |slot, _| {
-            *slot = None
-        });
+        self.change_hosted(&self.state.lock(), gone.to_vec(), |slot, _| *slot = None);
 
         for partition in gone {
             partition.close(CloseReason::NotHosted);
-            self.fetchers().lock().assign(partition, None);
+            self.fetchers.lock().assign(partition, None);
         }
     }
 
@@ -412,8 +538,8 @@ impl ReplicaManager {
         change: impl Fn(&mut Option<Arc<Partition>>, Arc<Partition>),
     ) {
         if !partitions.is_empty() {
-            let changed = self.hosted().load().with(partitions, change);
-            self.hosted().store(Arc::new(changed));
+            let changed = self.replicas.topics().load().with(partitions, change);
+            self.replicas.topics().store(Arc::new(changed));
         }
     }
 
@@ -424,7 +550,6 @@ impl ReplicaManager {
         }
 
         let is_behind = self
-            .hosting()
             .state
             .lock()
             .changing
@@ -438,7 +563,7 @@ impl ReplicaManager {
 
         let mut ended = self.begin(affected).await;
         if timeout(patience, ended.recv()).await.is_err() {
-            let mut state = self.hosting().state.lock();
+            let mut state = self.state.lock();
             let mut late = 0;
             for change in state.changing.values_mut() {
                 if change.awaited.take().is_some() {
@@ -472,7 +597,7 @@ impl ReplicaManager {
                 tokio::task::yield_now().await;
             }
 
-            let mut state = self.hosting().state.lock();
+            let mut state = self.state.lock();
             if state.phase == Phase::Stopped {
                 break;
             }
@@ -509,13 +634,13 @@ impl ReplicaManager {
 
     /// Begins the next step of partitions after the last one, and releases those for which nothing is left to do.
     fn advance(self: &Arc<Self>, reached: Vec<StepResult>) -> BoxFuture<'static, ()> {
-        let manager = Arc::clone(self);
+        let hosting = Arc::clone(self);
         Box::pin(async move {
             let mut steps = Steps::default();
             let mut configs = Configs::default();
             let mut reached = reached.into_iter().peekable();
             while reached.peek().is_some() {
-                manager.choose_steps(
+                hosting.choose_steps(
                     reached.by_ref().take(PARTITIONS_AT_ONCE),
                     &mut configs,
                     &mut steps,
@@ -525,7 +650,7 @@ impl ReplicaManager {
                 }
             }
 
-            manager.begin_steps(steps);
+            hosting.begin_steps(steps);
         })
     }
 
@@ -535,14 +660,15 @@ impl ReplicaManager {
         configs: &mut Configs,
         steps: &mut Steps,
     ) {
-        let mut state = self.hosting().state.lock();
-        let hosted = self.hosted().load();
+        let mut state = self.state.lock();
+        let newest = self.replicas.newest_image();
+        let hosted = self.replicas.topics().load();
         let position =
-            |partition: &Arc<Partition>| self.shared().position_of(partition.directory());
+            |partition: &Arc<Partition>| self.replicas.shared().position_of(partition.directory());
 
         let mut late = Vec::new();
         for (topic_partition, done) in reached {
-            let wanted = self.wanted(&state.newest, &topic_partition, configs);
+            let wanted = self.wanted(&newest, &topic_partition, configs);
             // After a stop, no partition has a change.
             let Some(change) = state.changing.get_mut(&topic_partition) else {
                 continue;
@@ -581,10 +707,10 @@ impl ReplicaManager {
 
         if !late.is_empty() {
             for topic in &late {
-                self.moves().note_directory(*topic);
+                self.moves.note_directory(*topic);
             }
-            self.hosting().late.lock().extend(late);
-            self.hosting().has_late.notify_one();
+            self.late.lock().extend(late);
+            self.has_late.notify_one();
         }
     }
 
@@ -597,7 +723,7 @@ impl ReplicaManager {
     ) -> Option<Placement> {
         let topic = image.topic(wanted.topic.as_str())?;
         let partition = topic.partition(wanted.partition)?;
-        if !partition.replicas.contains(&self.node_id()) {
+        if !partition.replicas.contains(&self.replicas.node_id()) {
             return None;
         }
 
@@ -638,25 +764,19 @@ impl ReplicaManager {
         })
     }
 
-    /// The metadata that the partitions follow. Clients may not see it yet.
-    pub(crate) fn newest_image(&self) -> Arc<Image> {
-        Arc::clone(&self.hosting().state.lock().newest)
-    }
-
     /// The name of the topic with this id, if it exists according to the newest metadata.
     pub(crate) fn name_of_existing_topic(&self, id: TopicId) -> Option<TopicName> {
-        self.hosting()
-            .state
-            .lock()
-            .newest
+        self.replicas
+            .newest_image()
             .topic_by_id(id)
             .map(|topic| topic.name.clone())
     }
 
     /// Whether a partition of a deleted topic, whose name differs only in case, has yet to give up its folder.
     pub(crate) fn has_leaving_twin(&self, of: &TopicPartition) -> bool {
-        let hosted = self.partitions();
-        let state = self.hosting().state.lock();
+        let hosted = self.replicas.partitions();
+        let state = self.state.lock();
+        let newest = self.replicas.newest_image();
         let is_twin = |other: &TopicPartition| {
             other.partition == of.partition
                 && other.topic != of.topic
@@ -669,33 +789,27 @@ impl ReplicaManager {
             .chain(hosted.iter().map(|partition| partition.topic_partition()));
         known
             .filter(|other| is_twin(other))
-            .any(|twin| state.newest.topic(twin.topic.as_str()).is_none())
+            .any(|twin| newest.topic(twin.topic.as_str()).is_none())
     }
 
-    /// Whether the log of a partition that belongs on this broker is still being opened.
-    #[must_use]
-    pub fn is_opening(&self, topic: &str, index: PartitionIndex) -> bool {
+    /// See [`ReplicaManager::is_opening`](crate::ReplicaManager::is_opening).
+    pub(crate) fn is_opening(&self, topic: &str, index: PartitionIndex) -> bool {
         let topic_partition = TopicPartition {
             topic: TopicName::from(topic),
             partition: index,
         };
 
-        self.hosting()
-            .state
-            .lock()
-            .changing
-            .contains_key(&topic_partition)
+        self.state.lock().changing.contains_key(&topic_partition)
     }
 
-    /// Returns the topics of partitions that have followed the metadata only after it was published. Waits until there
-    /// are any.
-    pub async fn late_topics(&self) -> BTreeSet<TopicId> {
+    /// See [`ReplicaManager::late_topics`](crate::ReplicaManager::late_topics).
+    pub(crate) async fn late_topics(&self) -> BTreeSet<TopicId> {
         loop {
-            let late = std::mem::take(&mut *self.hosting().late.lock());
+            let late = std::mem::take(&mut *self.late.lock());
             if !late.is_empty() {
                 return late;
             }
-            self.hosting().has_late.notified().await;
+            self.has_late.notified().await;
         }
     }
 }

@@ -71,6 +71,7 @@ pub use directories::disk_reserve::DirectorySpace;
 pub use directories::hosted_directory::HostedDirectory;
 pub use directories::set_aside::{SetAsideRetention, SetAsideSizes};
 pub use directories::spare_space::release_if_needed as release_spare_space;
+pub use hosting::{IsCordoned, ResolveTopicConfig};
 pub use partition::fetch_waiters::{AwaitedEnd, FetchWaiter};
 pub use partition::following::FollowedLeader;
 pub use partition::leading::append_completion::{
@@ -91,6 +92,7 @@ pub use partition::{Partition, PartitionError, PartitionKey};
 pub use peers::{PeerError, Peers};
 pub use repair::RepairSettings;
 pub use repair::reporting::{AcceptLossError, DamageReport, Prospect};
+pub use repair::sources::records_for_repair;
 pub use replica_manager::directory_description::{
     DescribeDirectoryError, DirectoryContent, DirectoryDescription, DirectoryError,
     ReplicaDescription,
@@ -98,11 +100,10 @@ pub use replica_manager::directory_description::{
 pub use replica_manager::maintenance::MaintenanceIntervals;
 pub use replica_manager::next_record::NextRecord;
 pub use replica_manager::out_of_sync::OutOfSyncReplica;
-pub use replica_manager::{
-    IsCordoned, ReplicaManager, ReplicaManagerOptions, ResolveTopicConfig, StartError,
-};
+pub use replica_manager::{ReplicaManager, ReplicaManagerOptions};
 pub use replicas::by_directory::{run_by_directory, run_for_topics};
 pub use replicas::hosted_topics::HostedTopic;
+pub use replicas::start_error::StartError;
 pub use replicating::fetch_session::FetchSession;
 pub use replicating::replica_fetcher::FetcherSettings;
 pub use replicating::throttle::Throttle;

@@ -7,6 +7,8 @@
 //! Other modules describe how appends reach the log (`appending`), when they are on disk (`flushing`), when they are
 //! committed (`committing`), who owns the offsets (`offsets`), and how records leave the log again (`removal`).
 
+pub(crate) mod compacting;
+pub(crate) mod damage;
 pub(crate) mod evidence;
 pub(crate) mod fetch_waiters;
 pub(crate) mod flushing;
@@ -14,7 +16,10 @@ pub(crate) mod following;
 pub(crate) mod leading;
 pub(crate) mod locked_log;
 pub(crate) mod mirroring;
+pub(crate) mod moving;
 pub(crate) mod offsets;
+pub(crate) mod opening;
+pub(crate) mod producers;
 pub(crate) mod removal;
 pub(crate) mod restoring;
 pub(crate) mod role;
@@ -23,21 +28,15 @@ pub(crate) mod tiering;
 
 use std::fmt::Display;
 use std::io;
-use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::sync::{Arc, Weak};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use dohle_config::TopicConfig;
-use dohle_log::{LogReader, LogSlice, PartitionLog, ProducerState, ReadError, Waiting};
-use dohle_model::{
-    BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId,
-    TopicPartition,
-};
+use dohle_log::{LogReader, LogSlice, PartitionLog, ReadError, Waiting};
+use dohle_model::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use dohle_protocol::ErrorCode;
-use dohle_protocol::record_batch::BatchHeader;
-use dohle_protocol::transactions::TransactionCheck;
-use dohle_seams::{Environment, Fault, with_path, without_path};
+use dohle_seams::{Environment, Fault, with_path};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 
 use self::evidence::OpeningEvidence;
@@ -50,6 +49,7 @@ use crate::partition::flushing::Flushes;
 use crate::partition::leading::append_completion::ProduceError;
 use crate::partition::leading::append_queue::AppendQueue;
 use crate::partition::leading::leader_state::LeaderState;
+use crate::partition::opening::OpenedLog;
 use crate::partition::shared_state::SharedState;
 use crate::replicating::replica_fetcher::LogChanges;
 use crate::traffic::TopicTraffic;
@@ -104,10 +104,6 @@ impl PartitionError {
         }
     }
 }
-
-/// Another thread uses the log.
-#[derive(Clone, Copy, Debug)]
-pub struct LogInUse;
 
 /// Why a partition no longer serves requests.
 #[derive(Clone, Debug)]
@@ -167,17 +163,19 @@ impl std::fmt::Debug for Partition {
 }
 
 impl Partition {
-    /// Hosts the replica whose log is `log` in `directory`. `high_watermark` comes from the checkpoint and is clamped
-    /// to the log's range. The partition has no leader yet.
+    /// Creates a partition that has no leader yet.
     pub(crate) fn new(
-        topic_partition: TopicPartition,
-        config: Arc<TopicConfig>,
-        log: PartitionLog,
-        high_watermark: Offset,
-        directory: &Arc<HostedDirectory>,
+        opened: OpenedLog<'_>,
         traffic: Arc<TopicTraffic>,
         shared: Arc<SharedState>,
     ) -> Arc<Self> {
+        let OpenedLog {
+            topic_partition,
+            config,
+            log,
+            high_watermark,
+            directory,
+        } = opened;
         let offsets = PartitionOffsets::new(log.reader(), high_watermark);
 
         Arc::new_cyclic(|weak| Self {
@@ -252,13 +250,6 @@ impl Partition {
     /// [`Workers::try_disk`](dohle_seams::Workers::try_disk).
     pub fn try_disk<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
         self.environment.workers.try_disk(work)
-    }
-
-    /// Records that the log is in another directory.
-    pub(crate) fn set_directory(&self, directory: &Arc<HostedDirectory>) {
-        self.directory_at
-            .store(self.shared.position_of(directory), Ordering::Release);
-        directory.high_watermark_moved();
     }
 
     /// The readable part of the log, available whether or not this broker leads.
@@ -466,7 +457,7 @@ impl Partition {
         }
 
         if Fault::of(source) != Fault::Shortage {
-            report_unreadable(self, path, source);
+            damage::report_unreadable(self, path, source);
         }
 
         if Fault::of(source) != Fault::File {
@@ -531,54 +522,6 @@ impl Partition {
     /// Locks the log for the queued appends, unless another caller holds it: that one then writes them.
     pub(crate) fn try_lock_for_appends(&self) -> Option<MutexGuard<'_, PartitionLog>> {
         self.log.try_lock()
-    }
-
-    /// The idempotent producers known to the log, by id.
-    ///
-    /// # Errors
-    /// If the partition is no longer hosted, or its disk has failed.
-    pub fn producers(&self) -> Result<Vec<ProducerState>, PartitionError> {
-        if let Some(reason) = self.directory().failure() {
-            return Err(PartitionError::Offline(Arc::clone(reason)));
-        }
-
-        self.with_open_log(|log| log.producers())
-            .ok_or_else(|| self.why_not_leading())
-    }
-
-    /// See [`PartitionLog::begin_verification`]. Fails while the log is in use; [`Self::begin_verification`] then
-    /// waits.
-    pub fn try_begin_verification(
-        &self,
-        header: &BatchHeader,
-        has_own_epoch: bool,
-    ) -> Result<Option<TransactionCheck>, LogInUse> {
-        let mut log = LockedLog::new(self, self.log.try_lock().ok_or(LogInUse)?);
-        Ok(log.begin_verification(header, has_own_epoch, self.environment.clock.now_ms()))
-    }
-
-    /// See [`PartitionLog::begin_verification`]. Blocks.
-    pub fn begin_verification(
-        &self,
-        header: &BatchHeader,
-        has_own_epoch: bool,
-    ) -> Option<TransactionCheck> {
-        self.lock_log()
-            .begin_verification(header, has_own_epoch, self.environment.clock.now_ms())
-    }
-
-    /// See [`PartitionLog::producer_epoch`]. Fails while the log is in use; [`Self::producer_epoch`] then waits.
-    pub fn try_producer_epoch(
-        &self,
-        producer_id: ProducerId,
-    ) -> Result<Option<ProducerEpoch>, LogInUse> {
-        let log = LockedLog::new(self, self.log.try_lock().ok_or(LogInUse)?);
-        Ok(log.producer_epoch(producer_id))
-    }
-
-    /// See [`PartitionLog::producer_epoch`]. Blocks.
-    pub fn producer_epoch(&self, producer_id: ProducerId) -> Option<ProducerEpoch> {
-        self.lock_log().producer_epoch(producer_id)
     }
 
     /// See [`PartitionLog::recovery_point`]. Blocks.
@@ -667,34 +610,5 @@ impl Partition {
         } else {
             reserve.is_short()
         }
-    }
-}
-
-/// Logs that a segment cannot be read, and has it checked: once, however many readers ask for it.
-fn report_unreadable(partition: &Partition, file: &Path, error: &io::Error) {
-    if !partition.directory().note_unreadable(file) {
-        return;
-    }
-
-    let base_offset = file
-        .file_stem()
-        .and_then(|name| name.to_str()?.parse().ok());
-    if let Some(base_offset) = base_offset {
-        partition.suspect_damage(Offset(base_offset));
-    }
-
-    let topic_partition = partition.topic_partition();
-    let file = file.display();
-    let error = without_path(error);
-    if Fault::of(error) == Fault::File {
-        tracing::error!(
-            %topic_partition,
-            %file,
-            %error,
-            "cannot read a segment: its file is missing or damaged, the disk works; consumers receive CORRUPT_MESSAGE \
-             for its records"
-        );
-    } else {
-        tracing::error!(%topic_partition, %file, %error, "cannot read a segment: the disk failed");
     }
 }

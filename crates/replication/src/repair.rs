@@ -1,29 +1,31 @@
 //! Finds damaged records, and gets them back from other replicas. `docs/internals/replicas.md` has the rules.
 //!
 //! The log knows its damage. `checking` reads segments to find more, `mending` asks the other replicas (`sources`) and
-//! repairs, and `reporting` tells operators what remains.
+//! repairs, and `reporting` tells operators what remains. `waiting` says when a partition waits for lost records.
 
 pub(crate) mod checking;
 pub(crate) mod mending;
 pub(crate) mod reporting;
 pub(crate) mod sources;
+pub(crate) mod waiting;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dohle_config::ServerConfig;
 use dohle_log::DamageKind;
 use dohle_metadata::PartitionImage;
 use dohle_model::{BrokerId, Offset};
-use dohle_seams::OffloadExt;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, oneshot};
-use tokio::time::{Instant, sleep_until};
+use tokio::sync::Notify;
+use tokio::time::sleep_until;
 
-use crate::partition::{Partition, PartitionError, PartitionKey};
+use crate::compaction::Compactor;
+use crate::partition::{Partition, PartitionKey};
+use crate::replicas::HostedReplicas;
 use crate::traffic::rate_limit::RateLimit;
 
 /// The bytes that a check or a repair passes between two looks at its rate.
@@ -56,27 +58,13 @@ impl RepairSettings {
 }
 
 /// The checks and repairs of a broker.
-#[derive(Debug, Default)]
 pub(crate) struct Repairs {
+    replicas: Arc<HostedReplicas>,
+    compactor: Arc<Compactor>,
     /// The replicas with known damage.
     damaged: Mutex<BTreeMap<PartitionKey, (Weak<Partition>, Diagnosis)>>,
-    has_new_damage: Notify,
-    /// The checks that do not wait for their turn. The first one is under way.
-    requested: Mutex<VecDeque<CheckRequest>>,
-    has_request: Notify,
+    has_new_damage: Arc<Notify>,
     repaired_segments: AtomicU64,
-    /// `log.repair.io.max.bytes.per.second`, from the start of the background tasks on.
-    limit: OnceLock<Arc<RateLimit>>,
-}
-
-impl Repairs {
-    /// Returns the limit that all repairs and requested checks share.
-    pub(crate) fn limit(&self, settings: RepairSettings) -> Arc<RateLimit> {
-        Arc::clone(
-            self.limit
-                .get_or_init(|| rate_limit(settings.repair_bytes_per_second)),
-        )
-    }
 }
 
 /// What the other replicas have last answered about the damage of this one.
@@ -92,156 +80,83 @@ struct Diagnosis {
     obstacle: Option<String>,
 }
 
-#[derive(Clone, Debug)]
-struct CheckRequest {
-    partition: Weak<Partition>,
-    offsets: Range<Offset>,
-    /// A channel that never sends. Its receiver learns of the end of the check when the request is dropped.
-    _completion: Option<Arc<oneshot::Sender<()>>>,
-}
-
-impl Partition {
-    fn repairs(&self) -> &Repairs {
-        &self.shared.repairs
+impl Repairs {
+    pub(crate) fn new(replicas: &Arc<HostedReplicas>, compactor: &Arc<Compactor>) -> Arc<Self> {
+        Arc::new(Self {
+            replicas: Arc::clone(replicas),
+            compactor: Arc::clone(compactor),
+            damaged: Mutex::default(),
+            has_new_damage: Arc::default(),
+            repaired_segments: AtomicU64::new(0),
+        })
     }
 
-    /// Has the segments with these offsets checked at once.
-    pub fn request_check(&self, offsets: Range<Offset>) {
-        let repairs = self.repairs();
-        let mut requested = repairs.requested.lock();
-        let includes = |other: &CheckRequest| {
-            other.partition.ptr_eq(&self.this)
-                && other.offsets.start <= offsets.start
-                && offsets.end <= other.offsets.end
-        };
+    /// Returns the limit that all repairs and requested checks share.
+    pub(crate) fn limit(&self, settings: RepairSettings) -> Arc<RateLimit> {
+        let limit = &self.replicas.shared().repair_limit;
+        Arc::clone(limit.get_or_init(|| rate_limit(settings.repair_bytes_per_second)))
+    }
 
-        // The first one may have passed the damage already.
-        if !requested.iter().skip(1).any(includes) {
-            requested.push_back(CheckRequest {
-                partition: self.this.clone(),
-                offsets,
-                _completion: None,
-            });
-            repairs.has_request.notify_one();
+    /// Begins the repair of whatever damage a log knows.
+    pub(crate) fn note_damage(&self, partition: &Arc<Partition>) {
+        if needs_repair(partition) {
+            self.join_next_round(partition);
         }
     }
 
-    /// Has the segment with this offset checked at once, because reading it has failed.
-    pub fn suspect_damage(&self, offset: Offset) {
-        self.request_check(offset..offset.plus(1));
-    }
-
-    /// Like [`Self::suspect_damage`], and waits until the log knows what the check has found.
-    pub async fn check_segment_at(&self, offset: Offset) {
-        let (completion, completed) = oneshot::channel();
-        let repairs = self.repairs();
-        repairs.requested.lock().push_back(CheckRequest {
-            partition: self.this.clone(),
-            offsets: offset..offset.plus(1),
-            _completion: Some(Arc::new(completion)),
-        });
-        repairs.has_request.notify_one();
-
-        // The only outcome is the error that the sender is gone.
-        let _ = completed.await;
-    }
-
-    /// Verifies offsets on a thread of the log directory, as [`LogReader::verify_offsets`] describes.
-    ///
-    /// # Errors
-    /// If a batch is damaged or cannot be read, or if the log directory has failed.
-    ///
-    /// [`LogReader::verify_offsets`]: dohle_log::LogReader::verify_offsets
-    pub async fn verify_offsets(
-        self: &Arc<Self>,
-        ranges: Vec<Range<Offset>>,
-    ) -> Result<(), PartitionError> {
-        let partition = Arc::clone(self);
-        let verify = move || {
-            let _reading = partition.directory().reading();
-            let verified = partition.reader().verify_offsets(&ranges);
-            verified.map_err(|error| partition.read_error(error))
-        };
-
-        let directory = self.directory();
-        let verified = directory
-            .unless_failed(directory.pools().reads.run(verify))
-            .await;
-        verified.unwrap_or_else(|| Err(self.why_not_leading()))
-    }
-
-    /// Whether the log has damage that a repair or an operator has yet to deal with.
-    fn needs_repair(&self) -> bool {
-        let is_open = self
-            .reader()
-            .damage()
-            .iter()
-            .any(|damage| damage.kind != DamageKind::Accepted);
-        is_open || !self.reader().damaged_segments().is_empty()
-    }
-
-    /// Begins the repair of whatever damage the log knows.
-    pub(crate) fn note_damage(&self) {
-        if self.needs_repair() {
-            self.join_next_round();
-        }
-    }
-
-    /// Lets the next round of repairs look at this replica. If it is healthy by then, its compaction goes on.
-    fn join_next_round(&self) {
-        let repairs = self.repairs();
-        let mut damaged = repairs.damaged.lock();
-        let (known, _) = damaged.entry(self.key()).or_default();
-        known.clone_from(&self.this);
-        repairs.has_new_damage.notify_one();
+    /// Lets the next round of repairs look at a replica. If it is healthy by then, its compaction goes on.
+    fn join_next_round(&self, partition: &Arc<Partition>) {
+        let mut damaged = self.damaged.lock();
+        let (known, _) = damaged.entry(partition.key()).or_default();
+        *known = Arc::downgrade(partition);
+        self.has_new_damage.notify_one();
     }
 
     /// Counts a segment that was replaced, or whose derived files were.
-    fn count_repair(&self) {
-        self.repairs()
-            .repaired_segments
-            .fetch_add(1, Ordering::Relaxed);
-        self.directory().forget_unreadable();
+    fn count_repair(&self, partition: &Partition) {
+        self.repaired_segments.fetch_add(1, Ordering::Relaxed);
+        partition.directory().forget_unreadable();
     }
 
-    fn diagnosis(&self) -> Diagnosis {
-        let damaged = self.repairs().damaged.lock();
+    fn diagnosis(&self, partition: &Partition) -> Diagnosis {
+        let damaged = self.damaged.lock();
         damaged
-            .get(&self.key())
+            .get(&partition.key())
             .map(|(_, diagnosis)| diagnosis.clone())
             .unwrap_or_default()
     }
 
     /// The in-sync replicas that should lead instead of this one, if it cannot read some records.
-    pub(crate) fn better_leaders(&self, image: &PartitionImage) -> Vec<BrokerId> {
-        if !self.reader().has_unreadable_records() {
+    pub(crate) fn better_leaders(
+        &self,
+        partition: &Partition,
+        image: &PartitionImage,
+    ) -> Vec<BrokerId> {
+        if !partition.reader().has_unreadable_records() {
             return Vec::new();
         }
 
-        self.diagnosis()
+        self.diagnosis(partition)
             .better_leaders
             .into_iter()
             .filter(|id| image.isr.contains(id))
             .collect()
     }
+}
 
-    /// The limit for copying this replica again, if that is a repair.
-    fn resync_limit(&self) -> Option<&Arc<RateLimit>> {
-        let limit = self.repairs().limit.get()?;
-        self.reader().has_unreadable_records().then_some(limit)
-    }
+/// Whether the log has damage that a repair or an operator has yet to deal with.
+fn needs_repair(partition: &Partition) -> bool {
+    let is_open = partition
+        .reader()
+        .damage()
+        .iter()
+        .any(|damage| damage.kind != DamageKind::Accepted);
+    is_open || !partition.reader().damaged_segments().is_empty()
+}
 
-    /// Counts the bytes of a resync, if it is a repair.
-    pub(crate) fn count_resync(&self, size_bytes: usize) {
-        if let Some(limit) = self.resync_limit() {
-            limit.record(size_bytes);
-        }
-    }
-
-    /// The time until which a resync has to wait, if it is a repair that exceeds its rate.
-    pub(crate) fn resync_blocked_until(&self) -> Option<Instant> {
-        self.resync_limit()?.blocked_until()
-    }
+/// Whether producers can go on without this replica in the ISR.
+pub(crate) fn can_leave_isr(partition: &Partition, image: &PartitionImage) -> bool {
+    image.isr.len() > usize::try_from(partition.config().min_insync_replicas).unwrap_or(usize::MAX)
 }
 
 fn rate_limit(bytes_per_second: i64) -> Arc<RateLimit> {

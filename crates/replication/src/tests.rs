@@ -41,6 +41,7 @@ use crate::partition::Partition;
 use crate::partition::leading::append_completion::{AppendCompletion, AppendResult};
 use crate::partition::leading::append_queue::RequiredAcks;
 use crate::partition::leading::leader_state::{FollowerFetch, LeaderState, Leadership};
+use crate::partition::opening::OpenedLog;
 use crate::partition::role::Election;
 use crate::partition::shared_state::SharedState;
 use crate::traffic::TopicTraffic;
@@ -117,12 +118,15 @@ pub(crate) fn open(
     let directory = HostedDirectory::new(log_directory, u64::MAX, sender, &*environment.offload);
     let shared = SharedState::new(Arc::new(environment.clone()), vec![Arc::clone(&directory)]);
 
-    let partition = Partition::new(
-        topic_partition(),
+    let opened = OpenedLog {
+        topic_partition: topic_partition(),
         config,
         log,
         high_watermark,
-        &directory,
+        directory: &directory,
+    };
+    let partition = Partition::new(
+        opened,
         Arc::new(TopicTraffic::new(TopicId(Uuid([9; 16])))),
         Arc::clone(&shared),
     );

@@ -35,7 +35,8 @@ pub(crate) async fn handle(
 
     let directory = Arc::clone(partition.directory());
     let offsets = Offset(request.start_offset)..Offset(request.end_offset);
-    let accept = move || match partition.accept_loss(&offsets, request.ignores_absent) {
+    let replicas = Arc::clone(&context.broker.replicas);
+    let accept = move || match replicas.accept_loss(&partition, &offsets, request.ignores_absent) {
         Ok(()) => AcceptLossResponse::default(),
         Err(error) => AcceptLossResponse {
             error_code: error.error_code().code(),

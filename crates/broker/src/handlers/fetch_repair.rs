@@ -6,7 +6,7 @@ use std::sync::Arc;
 use dohle_model::{Offset, PartitionIndex, TopicId};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{FetchRepairRequest, FetchRepairResponse};
-use dohle_replication::Fetcher;
+use dohle_replication::{Fetcher, records_for_repair};
 use dohle_security::Operation;
 
 use super::{Answer, RequestContext};
@@ -39,8 +39,7 @@ pub(crate) async fn handle(
     Answer::Later(Box::pin(async move {
         let source = Arc::clone(&partition);
         let read = move || {
-            source
-                .records_for_repair(&offsets)
+            records_for_repair(&source, &offsets)
                 .unwrap_or_else(|error| failure(error.error_code()))
         };
 

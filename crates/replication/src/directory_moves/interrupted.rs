@@ -11,7 +11,8 @@ use dohle_seams::OffloadExt;
 
 use crate::directories::folders::FolderRemoval;
 use crate::directories::hosted_directory::HostedDirectory;
-use crate::replica_manager::{ReplicaManager, StartError};
+use crate::directory_moves::DirectoryMoves;
+use crate::replicas::start_error::StartError;
 
 /// One of the two folders that a partition has if the power failed right after a move.
 pub(crate) struct ReplacedFolder {
@@ -21,7 +22,7 @@ pub(crate) struct ReplacedFolder {
     successor: PathBuf,
 }
 
-impl ReplicaManager {
+impl DirectoryMoves {
     /// Decides which of two folders of a partition counts if a power failure came right after a move: the log that
     /// reaches further. Returns the other one, or `None` if the folders do not come from a move.
     ///
@@ -34,7 +35,7 @@ impl ReplicaManager {
     ) -> io::Result<Option<ReplacedFolder>> {
         for (source, target) in [(a, b), (b, a)] {
             let folder = target.log_directory().partition_path(topic_partition);
-            let record = MoveRecord::read(&*self.environment().disk, &folder)?;
+            let record = MoveRecord::read(&*self.replicas.environment().disk, &folder)?;
             let is_this_move = record
                 .is_some_and(|record| (record.source, record.target) == (source.id(), target.id()));
             if is_this_move {
@@ -67,7 +68,7 @@ impl ReplicaManager {
         replaced: Vec<ReplacedFolder>,
         image: &Arc<Image>,
     ) -> Result<Vec<(TopicPartition, Arc<HostedDirectory>)>, StartError> {
-        let manager = Arc::clone(self);
+        let moves = Arc::clone(self);
         let image = Arc::clone(image);
         let finish = move || {
             for ReplacedFolder {
@@ -81,13 +82,13 @@ impl ReplicaManager {
                     unique: None,
                 };
                 let removed =
-                    directory.remove_folder(manager.environment(), topic_partition, removal);
-                removed.map_err(|error| manager.storage(directory, error.into()))?;
+                    directory.remove_folder(moves.replicas.environment(), topic_partition, removal);
+                removed.map_err(|error| StartError::storage(directory, error.into()))?;
             }
 
             let mut interrupted = Vec::new();
-            for directory in manager.directories() {
-                let storage = |error| manager.storage(directory, error);
+            for directory in moves.replicas.directories() {
+                let storage = |error| StartError::storage(directory, error);
                 let folders = directory
                     .log_directory()
                     .folders_with_suffix("future")
@@ -95,7 +96,7 @@ impl ReplicaManager {
 
                 for folder in &folders {
                     let topic_partition = &folder.partition;
-                    if manager.is_only_log(folder, &image).map_err(storage)? {
+                    if moves.is_only_log(folder, &image).map_err(storage)? {
                         tracing::info!(%topic_partition, path = %directory.path().display(), "completing a move");
                         directory
                             .log_directory()
@@ -106,7 +107,7 @@ impl ReplicaManager {
                             unique: &folder.unique,
                         };
                         let removed = directory.remove_folder(
-                            manager.environment(),
+                            moves.replicas.environment(),
                             topic_partition,
                             removal,
                         );
@@ -123,14 +124,15 @@ impl ReplicaManager {
             Ok(interrupted)
         };
 
-        self.environment().offload.run(finish).await
+        self.replicas.environment().offload.run(finish).await
     }
 
     /// Whether a `-future` folder holds the log of a partition that this broker hosts, because the old folder was
     /// renamed for its deletion.
     fn is_only_log(&self, folder: &SuffixedFolder, image: &Image) -> io::Result<bool> {
         let topic_partition = &folder.partition;
-        let Some(record) = MoveRecord::read(&*self.environment().disk, &folder.path)? else {
+        let Some(record) = MoveRecord::read(&*self.replicas.environment().disk, &folder.path)?
+        else {
             return Ok(false);
         };
 
@@ -138,12 +140,13 @@ impl ReplicaManager {
             .topic_by_id(record.topic_id)
             .filter(|topic| topic.name == topic_partition.topic);
         let partition = partition.and_then(|topic| topic.partition(topic_partition.partition));
-        if partition.is_none_or(|partition| !partition.replicas.contains(&self.node_id())) {
+        if partition.is_none_or(|partition| !partition.replicas.contains(&self.replicas.node_id()))
+        {
             return Ok(false);
         }
 
         let mut is_old_folder_renamed = false;
-        for directory in self.directories() {
+        for directory in self.replicas.directories() {
             let log_directory = directory.log_directory();
             if log_directory.has_partition(topic_partition)? {
                 return Ok(false);
@@ -164,7 +167,7 @@ impl ReplicaManager {
         interrupted: Vec<(TopicPartition, Arc<HostedDirectory>)>,
     ) {
         for (topic_partition, target) in interrupted {
-            let topic = self.topic(topic_partition.topic.as_str());
+            let topic = self.replicas.topic(topic_partition.topic.as_str());
             if let Some(topic) = &topic
                 && let Some(partition) = topic.partition(topic_partition.partition)
             {
@@ -174,14 +177,15 @@ impl ReplicaManager {
     }
 
     fn is_online(&self, id: DirectoryId) -> bool {
-        self.directories()
+        self.replicas
+            .directories()
             .iter()
             .any(|directory| directory.id() == id && directory.failure().is_none())
     }
 
     /// Whether a folder belonged to a replica that has moved to a directory that is offline now.
     pub(crate) fn shows_offline_move(&self, folder: &Path) -> bool {
-        let record = MoveRecord::read(&*self.environment().disk, folder);
+        let record = MoveRecord::read(&*self.replicas.environment().disk, folder);
         matches!(record, Ok(Some(record)) if !self.is_online(record.target))
     }
 
@@ -200,12 +204,12 @@ impl ReplicaManager {
             .iter()
             .filter(|folder| folder.partition == *topic_partition)
         {
-            if let Ok(Some(record)) = MoveRecord::read(&*self.environment().disk, &folder.path)
+            if let Ok(Some(record)) =
+                MoveRecord::read(&*self.replicas.environment().disk, &folder.path)
                 && record.topic_id == topic_id
                 && !self.is_online(record.target)
             {
-                self.moves()
-                    .offline
+                self.offline
                     .lock()
                     .insert((topic_id, topic_partition.partition), record.target);
                 return true;
@@ -217,11 +221,11 @@ impl ReplicaManager {
 
     /// Deletes the folders that earlier runs have renamed for that.
     pub(crate) fn remove_leftovers_in_background(self: &Arc<Self>) {
-        for directory in self.directories() {
-            let manager = Arc::clone(self);
+        for directory in self.replicas.directories() {
+            let moves = Arc::clone(self);
             let at = Arc::clone(directory);
             directory.pools().deletions.spawn(Box::new(move || {
-                at.remove_leftovers(|folder| manager.shows_offline_move(folder));
+                at.remove_leftovers(|folder| moves.shows_offline_move(folder));
             }));
         }
     }

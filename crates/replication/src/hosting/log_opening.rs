@@ -16,10 +16,12 @@ use dohle_seams::{OffloadExt, without_path};
 
 use crate::directories::folders::FolderRemoval;
 use crate::directories::hosted_directory::HostedDirectory;
+use crate::hosting::Hosting;
 use crate::partition::Partition;
 use crate::partition::evidence::OpeningMetadata;
 use crate::partition::leading::record_source::{MirrorLeadership, RecordSource};
-use crate::replica_manager::{ReplicaManager, StartError};
+use crate::partition::opening::OpenedLog;
+use crate::replicas::start_error::StartError;
 
 /// A partition to host.
 #[derive(Clone, Debug)]
@@ -94,7 +96,7 @@ enum Folder {
 /// The maximum number of partitions named in one log line.
 const NAMED_MAX: usize = 10;
 
-impl ReplicaManager {
+impl Hosting {
     /// Opens the logs of partitions in a directory, and returns them in the order of `placements`. Blocks.
     pub(crate) fn open_logs(
         &self,
@@ -121,7 +123,7 @@ impl ReplicaManager {
 
                     opened
                 }
-                Err(error) => Err(self.storage(directory, error)),
+                Err(error) => Err(StartError::storage(directory, error)),
             };
 
             (placement, opened)
@@ -134,15 +136,19 @@ impl ReplicaManager {
 
     /// Removes the clean-shutdown markers of earlier runs, because logs are written from now on.
     pub(crate) async fn forget_clean_shutdowns(self: &Arc<Self>) -> Result<(), StartError> {
-        let manager = Arc::clone(self);
+        let hosting = Arc::clone(self);
         let forget = move || {
-            manager.directories().iter().try_for_each(|directory| {
-                let forgotten = directory.log_directory().forget_clean_shutdown();
-                forgotten.map_err(|error| manager.storage(directory, error))
-            })
+            hosting
+                .replicas
+                .directories()
+                .iter()
+                .try_for_each(|directory| {
+                    let forgotten = directory.log_directory().forget_clean_shutdown();
+                    forgotten.map_err(|error| StartError::storage(directory, error))
+                })
         };
 
-        self.environment().offload.run(forget).await
+        self.replicas.environment().offload.run(forget).await
     }
 
     /// Returns the directory that holds each partition. A new partition goes to the directory that the controller
@@ -156,12 +162,13 @@ impl ReplicaManager {
         patience: Option<Duration>,
     ) -> Vec<DirectoryChoice> {
         let online: Vec<_> = self
+            .replicas
             .directories()
             .iter()
             .filter(|directory| directory.failure().is_none())
             .collect();
-        let some_offline =
-            online.len() < self.directories().len() || !self.unopened_directories().is_empty();
+        let some_offline = online.len() < self.replicas.directories().len()
+            || !self.settings.unopened_directories.is_empty();
 
         if let [only] = online[..]
             && !some_offline
@@ -175,19 +182,21 @@ impl ReplicaManager {
         // Each directory says which of the logs it has.
         let placements = Arc::new(placements);
         let asked = Arc::clone(&placements);
-        let found = self.ask_directories(patience, move |_, directory| {
-            let has_log = |placement: &Placement| {
-                directory
-                    .log_directory()
-                    .has_partition(&placement.topic_partition)
-                    .unwrap_or_else(|error| {
-                        directory.fail(&error);
-                        false
-                    })
-            };
+        let found = self
+            .replicas
+            .ask_directories(patience, move |_, directory| {
+                let has_log = |placement: &Placement| {
+                    directory
+                        .log_directory()
+                        .has_partition(&placement.topic_partition)
+                        .unwrap_or_else(|error| {
+                            directory.fail(&error);
+                            false
+                        })
+                };
 
-            asked.iter().map(has_log).collect::<Vec<_>>()
-        });
+                asked.iter().map(has_log).collect::<Vec<_>>()
+            });
         let found = found.await;
 
         // A missing log may have moved to a directory that is offline now.
@@ -209,29 +218,32 @@ impl ReplicaManager {
         if some_offline && !missing.is_empty() {
             let asked = Arc::clone(&placements);
             let missing = Arc::new(missing);
-            let moved = self.ask_directories(patience, move |manager, directory| {
-                let has_moved = |number: &usize| {
-                    let placement = &asked[*number];
-                    manager.has_moved_offline(
-                        directory,
-                        placement.topic.id,
-                        &placement.topic_partition,
-                    )
-                };
+            let moves = Arc::clone(&self.moves);
+            let moved = self
+                .replicas
+                .ask_directories(patience, move |_, directory| {
+                    let has_moved = |number: &usize| {
+                        let placement = &asked[*number];
+                        moves.has_moved_offline(
+                            directory,
+                            placement.topic.id,
+                            &placement.topic_partition,
+                        )
+                    };
 
-                missing
-                    .iter()
-                    .copied()
-                    .filter(has_moved)
-                    .collect::<Vec<_>>()
-            });
+                    missing
+                        .iter()
+                        .copied()
+                        .filter(has_moved)
+                        .collect::<Vec<_>>()
+                });
 
             let moved = moved.await;
             elsewhere.extend(moved.into_iter().filter_map(|(_, moved)| moved).flatten());
         }
 
         let mut counts: BTreeMap<DirectoryId, usize> = BTreeMap::new();
-        for partition in self.partitions() {
+        for partition in self.replicas.partitions() {
             *counts.entry(partition.directory().id()).or_default() += 1;
         }
 
@@ -259,14 +271,14 @@ impl ReplicaManager {
                     .map(|(directory, _)| directory)
             };
 
-            let assigned = placement.image().directory_of(self.node_id());
+            let assigned = placement.image().directory_of(self.replicas.node_id());
             let is_elsewhere = some_offline
                 && assigned.is_some_and(|id| {
                     !matches!(id, DirectoryId::UNASSIGNED | DirectoryId::MIGRATING)
                         && online.iter().all(|directory| directory.id() != id)
                 });
 
-            let preferred = self.moves().take_preferred(&placement.topic_partition);
+            let preferred = self.moves.take_preferred(&placement.topic_partition);
             let chosen = answering()
                 .find(|directory| Some(directory.id()) == preferred)
                 .or_else(|| answering().find(|directory| Some(directory.id()) == assigned))
@@ -364,16 +376,15 @@ impl ReplicaManager {
         } = placement;
         let topic_id = topic.id;
         let log_directory = directory.log_directory();
-        let environment = self.environment();
+        let environment = self.replicas.environment();
 
         // The folder of a new partition is there if an earlier attempt to open its log has failed.
         let existing = folder == Folder::Found && !placement.is_new;
         let is_restored = placement.awaited_founding.is_some();
 
         // The checkpoints then show which records are missing.
-        let has_lost_folder = folder == Folder::Made
-            && !placement.is_new
-            && !self.hosting().had_stray(topic_partition);
+        let has_lost_folder =
+            folder == Folder::Made && !placement.is_new && !self.had_stray(topic_partition);
 
         let open = |existing: bool| {
             // Checkpoints describe the existing log, not a new one created under the same name.
@@ -401,7 +412,7 @@ impl ReplicaManager {
                 has_other_replicas: placement.image().replicas.len() > 1,
                 leader_epoch: Some(placement.image().leader_epoch),
                 producer_id_expiration_ms: self.producer_id_expiration_ms(),
-                producer_budget: self.producer_budget().cloned(),
+                producer_budget: self.settings.producer_budget.clone(),
                 now_ms: environment.clock.now_ms(),
             })
         };
@@ -426,11 +437,11 @@ impl ReplicaManager {
             Err(LogError::TopicId { found, .. }) if is_of_deleted_topic() => {
                 tracing::warn!(%topic_partition, %topic_id, %found, "found the log of an earlier topic of this name");
                 let removed = directory.remove_folder(
-                    self.environment(),
+                    self.replicas.environment(),
                     topic_partition,
                     FolderRemoval::Stray,
                 );
-                removed.map_err(|error| self.storage(directory, error.into()))?;
+                removed.map_err(|error| StartError::storage(directory, error.into()))?;
                 known_high_watermark = Offset(0);
                 open(false)
             }
@@ -448,39 +459,17 @@ impl ReplicaManager {
             }
         })?;
 
-        if topic_partition.topic.is_internal() {
-            // The log does not record which records its coordinator wanted on all disks, and a follower may lack them.
-            log.reader()
-                .require_flush_below(log.reader().log_end_offset());
-        }
-
-        let has_unsynced_segments = log.has_unsynced_segments();
-        let lacks_flush = (log.may_need_flushes()
-            && log.reader().durable_end() < log.reader().log_end_offset())
-            || log.reader().unflushed_offset().is_some();
-
-        let partition = Partition::new(
-            topic_partition.clone(),
-            Arc::clone(config),
+        let opened = OpenedLog {
+            topic_partition: topic_partition.clone(),
+            config: Arc::clone(config),
             log,
-            known_high_watermark,
+            high_watermark: known_high_watermark,
             directory,
-            self.traffic().of(topic_id, &topic_partition.topic),
-            Arc::clone(self.shared()),
-        );
+        };
+        let traffic = self.replicas.traffic().of(topic_id, &topic_partition.topic);
+        let metadata = placement.opening_metadata(self.replicas.node_id());
 
-        partition.collect_evidence(placement.opening_metadata(self.node_id()));
-
-        if lacks_flush {
-            // A killed process leaves records in the page cache, which would now count as replicated. A failure has
-            // been reported, and has taken the directory offline.
-            let _ = partition.flush_log();
-        } else if has_unsynced_segments {
-            // A quiet log may not roll for days. Until its segments are synced, nothing would prove their loss.
-            partition.flush_in_background();
-        }
-
-        Ok(partition)
+        Ok(opened.host(traffic, self.replicas.shared(), metadata))
     }
 
     /// Checks that no other partition uses the folder of `topic_partition`, which has the topic id `found`. On a disk
@@ -506,14 +495,6 @@ impl ReplicaManager {
         }
 
         Ok(())
-    }
-
-    pub(crate) fn storage(&self, directory: &HostedDirectory, source: io::Error) -> StartError {
-        directory.fail(&source);
-        StartError::Directory {
-            path: directory.log_directory().path().to_owned(),
-            source,
-        }
     }
 }
 

@@ -15,7 +15,7 @@ use dohle_model::{Offset, TopicName};
 
 use crate::directories::hosted_directory::HostedDirectory;
 use crate::directories::set_aside::Expiry;
-use crate::replica_manager::ReplicaManager;
+use crate::hosting::Hosting;
 
 /// The log of the same partition that this broker hosts now.
 #[derive(Clone, Copy, Debug)]
@@ -57,23 +57,23 @@ pub(crate) fn knows_all_topics(image: &Image) -> bool {
     image.founding().and_then(Founding::rebuild).is_none()
 }
 
-impl ReplicaManager {
+impl Hosting {
     /// Deletes what was set aside of these deleted topics, whose names may already belong to new ones.
     pub(crate) fn delete_copies_in_background(self: &Arc<Self>, deleted: BTreeSet<TopicName>) {
         if deleted.is_empty() {
             return;
         }
 
-        for directory in self.directories() {
+        for directory in self.replicas.directories() {
             if directory.failure().is_some() {
                 continue;
             }
 
-            let manager = Arc::clone(self);
+            let hosting = Arc::clone(self);
             let at = Arc::clone(directory);
             let deleted = deleted.clone();
             directory.pools().deletions.spawn(Box::new(move || {
-                manager.delete_obsolete_copies(&at, &deleted)
+                hosting.delete_obsolete_copies(&at, &deleted)
             }));
         }
     }
@@ -84,9 +84,9 @@ impl ReplicaManager {
         directory: &HostedDirectory,
         deleted: &BTreeSet<TopicName>,
     ) {
-        directory.delete_set_aside_where(self.environment(), |folder, _| {
+        directory.delete_set_aside_where(self.replicas.environment(), |folder, _| {
             // Read after the folders were listed, so that it has the topics of all of them.
-            let image = self.newest_image();
+            let image = self.replicas.newest_image();
             if is_of_deleted_topic(folder, &image, deleted) {
                 return Some(Expiry::DeletedTopic);
             }
@@ -106,7 +106,12 @@ impl ReplicaManager {
         }
 
         let topic = image.topic(&folder.partition.topic)?;
-        let hosted = self.hosted().load().partition(&folder.partition).cloned();
+        let hosted = self
+            .replicas
+            .topics()
+            .load()
+            .partition(&folder.partition)
+            .cloned();
         let has_stale_limits = match &hosted {
             Some(partition) => partition.may_have_stale_limits(),
             None => directory.set_aside_records().recent_rebuild().is_some(),
@@ -116,7 +121,7 @@ impl ReplicaManager {
         }
 
         let now_ms = hosted.as_ref().map_or_else(
-            || self.expiry_time_ms(),
+            || self.replicas.shared().clocks.expiry_time_ms(),
             |partition| partition.expiry_time_ms(),
         );
         let live = hosted.map(|partition| LiveLog {

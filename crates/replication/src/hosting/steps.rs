@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dohle_metadata::{LeaderRecoveryState, PartitionImage};
@@ -14,12 +13,13 @@ use super::{Phase, State, Steps};
 use crate::directories::SHORTAGE_DELAY;
 use crate::directories::folders::{FolderError, FolderRemoval, RemovedFolder};
 use crate::directories::hosted_directory::HostedDirectory;
+use crate::hosting::Hosting;
 use crate::hosting::log_opening::{OpenResult, Placement};
 use crate::partition::following::FollowedLeader;
 use crate::partition::leading::leader_state::{LeaderState, Leadership};
 use crate::partition::role::Election;
 use crate::partition::{CloseReason, Partition};
-use crate::replica_manager::{ReplicaManager, StartError};
+use crate::replicas::start_error::StartError;
 
 /// How long a log directory may take to say which partitions it has. Otherwise it gets no new ones.
 const ANSWER_MAX: Duration = Duration::from_millis(500);
@@ -30,10 +30,10 @@ const SHORTAGE_BACKOFF: Backoff = Backoff::new(SHORTAGE_DELAY, SHORTAGE_DELAY.sa
 /// How often a start tries to open a log in spite of such a shortage: for half a minute.
 const STARTING_ATTEMPTS_MAX: u32 = 14;
 
-impl ReplicaManager {
+impl Hosting {
     pub(super) fn begin_steps(self: &Arc<Self>, steps: Steps) {
-        let runtime = &self.environment().control_runtime;
-        let directory = |at: u16| Arc::clone(&self.directories()[usize::from(at)]);
+        let runtime = &self.replicas.environment().control_runtime;
+        let directory = |at: u16| Arc::clone(&self.replicas.directories()[usize::from(at)]);
 
         for (at, partitions) in steps.leaving {
             runtime.spawn(Arc::clone(self).remove_all(directory(at), partitions));
@@ -53,11 +53,11 @@ impl ReplicaManager {
         directory: Arc<HostedDirectory>,
         partitions: Vec<(Arc<Partition>, Placement)>,
     ) {
-        let manager = Arc::clone(&self);
+        let hosting = Arc::clone(&self);
         let following = partitions.clone();
         let follow = move || {
             for (partition, placement) in &following {
-                manager.follow(partition, placement);
+                hosting.follow(partition, placement);
             }
         };
 
@@ -96,10 +96,10 @@ impl ReplicaManager {
 
         let leader = if is_withdrawn { None } else { image.leader };
         match leader {
-            Some(leader) if leader != self.node_id() => {
+            Some(leader) if leader != self.replicas.node_id() => {
                 let retains_deletes = placement.leader_retains_deletes;
                 let leader_epoch = image.leader_epoch;
-                let was_in_sync = image.isr.contains(&self.node_id());
+                let was_in_sync = image.isr.contains(&self.replicas.node_id());
                 let hands_over = self.hands_over(partition, image);
                 partition.follow(FollowedLeader {
                     leader,
@@ -117,7 +117,7 @@ impl ReplicaManager {
                 self.replicate(partition, None);
 
                 let mut state = LeaderState::new(&Leadership {
-                    local: self.node_id(),
+                    local: self.replicas.node_id(),
                     leader_epoch: image.leader_epoch,
                     partition_epoch: image.partition_epoch,
                     replicas: &image.replicas,
@@ -135,7 +135,7 @@ impl ReplicaManager {
                     && mirror.recovery.is_some()
                 {
                     // The entries of the former log must not vouch for the records that are copied next.
-                    self.write_all_checkpoints(partition.directory());
+                    self.replicas.write_all_checkpoints(partition.directory());
                 }
             }
             None => {
@@ -155,22 +155,26 @@ impl ReplicaManager {
                 .leader
                 .is_some_and(|leader| partition.has_in_sync(leader))
             && self
+                .replicas
                 .newest_image()
-                .broker(self.node_id())
+                .broker(self.replicas.node_id())
                 .is_some_and(|own| own.in_controlled_shutdown)
     }
 
     /// Applies a change that leaves the leader and its epoch as they are. It needs neither the disk nor the log, and a
     /// follower keeps its fetch in flight. Returns false for any other change.
-    pub(super) fn follow_at_once(&self, partition: &Partition, image: &PartitionImage) -> bool {
-        partition
-            .is_sole_replica
-            .store(image.replicas.len() == 1, Ordering::Relaxed);
+    pub(super) fn follow_at_once(
+        &self,
+        partition: &Arc<Partition>,
+        image: &PartitionImage,
+    ) -> bool {
+        partition.set_sole_replica(image.replicas.len() == 1);
 
         // Without a leader, no replica misses a record.
         if image.leader.is_some() {
-            self.log_ends()
-                .set_in_sync(partition, image.isr.contains(&self.node_id()));
+            self.replicas
+                .log_ends()
+                .set_in_sync(partition, image.isr.contains(&self.replicas.node_id()));
         }
 
         if image.leader.is_none() || partition.lacks_remote_storage() {
@@ -178,7 +182,7 @@ impl ReplicaManager {
         }
 
         match image.leader {
-            Some(leader) if leader != self.node_id() => partition
+            Some(leader) if leader != self.replicas.node_id() => partition
                 .followed()
                 .is_some_and(|it| it.leader == leader && it.leader_epoch == image.leader_epoch),
             Some(_) if partition.leader_epoch() == Some(image.leader_epoch) => {
@@ -191,10 +195,10 @@ impl ReplicaManager {
 
     /// Starts to replicate a partition from `leader`, or stops replicating it.
     fn replicate(&self, partition: &Arc<Partition>, leader: Option<BrokerId>) {
-        let fetchers = self.fetchers().lock();
+        let fetchers = self.fetchers.lock();
         // A fetcher that starts after the others were stopped would never end. A closed partition may have a successor,
         // which a thread that has hung with the disk must not affect.
-        if !partition.is_closed() && self.hosting().state.lock().phase != Phase::Stopped {
+        if !partition.is_closed() && self.state.lock().phase != Phase::Stopped {
             fetchers.assign(partition, leader);
         }
     }
@@ -210,12 +214,12 @@ impl ReplicaManager {
             .map(|partition| (partition.topic_partition().clone(), None))
             .collect();
 
-        let manager = Arc::clone(&self);
+        let hosting = Arc::clone(&self);
         let at = Arc::clone(&directory);
-        let rename = move || manager.rename_for_deletion(at, &gone);
+        let rename = move || hosting.rename_for_deletion(at, &gone);
         if let Some(renamed) = directory.run_upkeep(rename).await {
             for (delay_ms, folders) in renamed {
-                directory.delete_folders_later(self.environment(), folders, delay_ms);
+                directory.delete_folders_later(self.replicas.environment(), folders, delay_ms);
             }
         }
 
@@ -249,8 +253,11 @@ impl ReplicaManager {
                 Some(_) => FolderRemoval::Reassignment(topic_id),
                 None => FolderRemoval::DeletedTopic(topic_id),
             };
-            match directory.remove_folder(self.environment(), partition.topic_partition(), removal)
-            {
+            match directory.remove_folder(
+                self.replicas.environment(),
+                partition.topic_partition(),
+                removal,
+            ) {
                 Ok(folder) => renamed
                     .entry(partition.config().file_delete_delay_ms)
                     .or_default()
@@ -272,16 +279,16 @@ impl ReplicaManager {
             }
 
             // The checkpoint entries of these partitions must not apply to later partitions with the same names.
-            self.write_all_checkpoints(directory);
+            self.replicas.write_all_checkpoints(directory);
         }
 
         renamed
     }
 
     async fn open_all(self: Arc<Self>, placements: Vec<Placement>) {
-        let is_starting = self.hosting().state.lock().phase == Phase::Starting;
+        let is_starting = self.state.lock().phase == Phase::Starting;
         let lanes = if is_starting {
-            self.recovery_threads_per_directory()
+            self.settings.recovery_threads_per_directory
         } else {
             CREATION_LANES
         };
@@ -294,7 +301,7 @@ impl ReplicaManager {
         for (placement, directory) in self.choose_directories(placements, patience).await {
             match directory {
                 Ok(directory) => {
-                    let at = self.shared().position_of(&directory);
+                    let at = self.replicas.shared().position_of(&directory);
                     by_directory.entry(at).or_default().push(placement);
                 }
                 Err(error) => homeless.push((placement, Err(error))),
@@ -305,10 +312,10 @@ impl ReplicaManager {
             let share = placements.len().div_ceil(lanes.max(1));
             for chunk in placements.chunks(share) {
                 let open = Arc::clone(&self).open_in(
-                    Arc::clone(&self.directories()[usize::from(at)]),
+                    Arc::clone(&self.replicas.directories()[usize::from(at)]),
                     chunk.to_vec(),
                 );
-                self.environment().control_runtime.spawn(open);
+                self.replicas.environment().control_runtime.spawn(open);
             }
         }
 
@@ -316,11 +323,11 @@ impl ReplicaManager {
     }
 
     async fn open_in(self: Arc<Self>, directory: Arc<HostedDirectory>, placements: Vec<Placement>) {
-        let manager = Arc::clone(&self);
+        let hosting = Arc::clone(&self);
         let at = Arc::clone(&directory);
         let opening = placements.clone();
         let opened = directory
-            .run_upkeep(move || manager.open_logs(&at, opening))
+            .run_upkeep(move || hosting.open_logs(&at, opening))
             .await;
         let opened =
             opened.unwrap_or_else(|| placements.into_iter().map(without_directory).collect());
@@ -333,9 +340,9 @@ impl ReplicaManager {
         let mut postponed = Vec::new();
         let mut delay = SHORTAGE_DELAY;
         {
-            let mut state = self.hosting().state.lock();
+            let mut state = self.state.lock();
+            let newest = self.replicas.newest_image();
             let State {
-                newest,
                 changing,
                 unopened,
                 phase,
@@ -356,8 +363,10 @@ impl ReplicaManager {
                         let topic = newest.topic_by_id(placement.topic.id);
                         let image =
                             topic.and_then(|topic| topic.partition(topic_partition.partition));
-                        if image.is_some_and(|image| image.replicas.contains(&self.node_id())) {
-                            partition.note_damage();
+                        if image
+                            .is_some_and(|image| image.replicas.contains(&self.replicas.node_id()))
+                        {
+                            self.repairs.note_damage(&partition);
                             added.push(partition);
                         } else {
                             partition.close(CloseReason::NotHosted);
@@ -391,13 +400,16 @@ impl ReplicaManager {
         }
 
         if !postponed.is_empty() {
-            let manager = Arc::downgrade(self);
-            self.environment().control_runtime.spawn(async move {
-                tokio::time::sleep(delay).await;
-                if let Some(manager) = manager.upgrade() {
-                    manager.advance(postponed).await;
-                }
-            });
+            let hosting = Arc::downgrade(self);
+            self.replicas
+                .environment()
+                .control_runtime
+                .spawn(async move {
+                    tokio::time::sleep(delay).await;
+                    if let Some(hosting) = hosting.upgrade() {
+                        hosting.advance(postponed).await;
+                    }
+                });
         }
 
         self.advance(reached).await;

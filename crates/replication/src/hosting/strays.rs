@@ -10,15 +10,18 @@ use dohle_model::{PartitionIndex, TopicId};
 use dohle_seams::OffloadExt;
 
 use crate::directories::hosted_directory::HostedDirectory;
+use crate::hosting::Hosting;
 use crate::hosting::log_opening::{Placement, signed_metadata};
-use crate::replica_manager::ReplicaManager;
 
 /// Stray logs by the topic id in their folder and their index, each with its log directory.
 type Strays = BTreeMap<(TopicId, PartitionIndex), (Arc<HostedDirectory>, StrayPartition)>;
 
-impl ReplicaManager {
-    /// The stray logs from before a rebuild, in the log directories that are online.
-    pub async fn stray_partitions(self: &Arc<Self>, rebuild: Rebuild) -> Vec<StrayPartition> {
+impl Hosting {
+    /// See [`ReplicaManager::stray_partitions`](crate::ReplicaManager::stray_partitions).
+    pub(crate) async fn stray_partitions(
+        self: &Arc<Self>,
+        rebuild: Rebuild,
+    ) -> Vec<StrayPartition> {
         self.find_strays(rebuild)
             .await
             .into_values()
@@ -29,7 +32,7 @@ impl ReplicaManager {
     /// Finds the stray logs. A partition that has left this broker twice has two folders, of which the later one
     /// counts.
     async fn find_strays(self: &Arc<Self>, rebuild: Rebuild) -> Strays {
-        let listed = self.ask_directories(None, |_, directory| {
+        let listed = self.replicas.ask_directories(None, |_, directory| {
             directory.log_directory().stray_partitions().unwrap_or_else(|error| {
                 tracing::warn!(directory = %directory.path().display(), %error, "cannot list the stray partitions");
                 Vec::new()
@@ -84,6 +87,7 @@ impl ReplicaManager {
 
             let asked = topic_partition.clone();
             let answers = self
+                .replicas
                 .ask_directories(None, move |_, it| it.log_directory().has_partition(&asked))
                 .await;
             let may_have_log = answers

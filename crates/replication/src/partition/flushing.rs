@@ -192,6 +192,15 @@ impl Partition {
             .unwrap_or_else(|| Err(io::Error::other("the log directory has failed")))
     }
 
+    /// Flushes the log if `flush.messages` or `flush.ms` asks for that now. Blocks.
+    pub(crate) fn flush_if_due(&self, now_ms: i64) {
+        let is_due = self.with_open_log(|log| log.needs_flush(now_ms));
+        if is_due == Some(true) {
+            // Already reported: a failure has taken the directory offline.
+            let _ = self.flush_log();
+        }
+    }
+
     /// Flushes the log without making anyone wait. If a flush is queued already, it serves this request, too.
     pub(crate) fn flush_in_background(&self) {
         if self.flushes.request() {

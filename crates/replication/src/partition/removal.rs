@@ -307,4 +307,10 @@ impl Partition {
             .leader_epoch_at(self.reader().log_start_offset());
         oldest_epoch.is_none_or(|epoch| epoch < first_epoch)
     }
+
+    /// Notes whether the partition has no other replica.
+    pub(crate) fn set_sole_replica(&self, is_sole_replica: bool) {
+        self.is_sole_replica
+            .store(is_sole_replica, Ordering::Relaxed);
+    }
 }

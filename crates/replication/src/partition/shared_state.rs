@@ -1,15 +1,16 @@
 //! What all partitions of a broker share.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use dohle_seams::Environment;
 use parking_lot::Mutex;
 
 use crate::clocks::Clocks;
 use crate::directories::hosted_directory::HostedDirectory;
+use crate::partition::damage::CheckRequests;
 use crate::partition::leading::refused_batches::RefusedBatches;
-use crate::repair::Repairs;
+use crate::traffic::rate_limit::RateLimit;
 
 /// The state of the whole broker that its partitions need. It holds the locks of the log directories, so a task that
 /// waits must not keep it alive.
@@ -20,7 +21,9 @@ pub(crate) struct SharedState {
     /// no more than a pointer.
     pub(crate) directories: Vec<Arc<HostedDirectory>>,
     pub(crate) clocks: Arc<Clocks>,
-    pub(crate) repairs: Arc<Repairs>,
+    pub(crate) checks: Arc<CheckRequests>,
+    /// `log.repair.io.max.bytes.per.second`, from the start of the background tasks on.
+    pub(crate) repair_limit: OnceLock<Arc<RateLimit>>,
     pub(crate) refused_batches: Mutex<RefusedBatches>,
 }
 
@@ -38,7 +41,8 @@ impl SharedState {
             clocks: Arc::new(Clocks::new(Arc::clone(&environment.clock), last_used_ms)),
             environment,
             directories,
-            repairs: Arc::default(),
+            checks: Arc::default(),
+            repair_limit: OnceLock::new(),
             refused_batches: Mutex::default(),
         })
     }

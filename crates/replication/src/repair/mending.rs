@@ -7,25 +7,20 @@ use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use dohle_log::{DamageKind, DamagedSegment, RepairPlan, RepairStep, RepairedSegment};
+use dohle_log::{DamagedSegment, RepairPlan, RepairStep, RepairedSegment};
 use dohle_metadata::PartitionImage;
 use dohle_model::{BrokerId, Offset};
 use dohle_protocol::messages::FetchRepairResponse;
-use dohle_protocol::record_batch::BatchHeader;
-use dohle_protocol::record_filter::without_records;
-use dohle_protocol::transactions::{TransactionCheck, encode_placeholder};
-use dohle_protocol::validation::ValidatedBatch;
-use dohle_seams::Backoff;
+use dohle_seams::{Backoff, without_path};
 use tokio::time::timeout;
 
 use super::checking::on_disk;
 use super::sources::{Sources, Supply};
 use super::{Diagnosis, STEP_BYTES, pace};
 use crate::partition::Partition;
-use crate::partition::removal::{Removal, RemovalError};
-use crate::replica_manager::ReplicaManager;
+use crate::partition::removal::RemovalError;
+use crate::repair::{Repairs, can_leave_isr, needs_repair};
 use crate::traffic::rate_limit::RateLimit;
-use crate::{AppendCompletion, RequiredAcks};
 
 /// The delays between the rounds while damage remains.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
@@ -46,30 +41,31 @@ enum RepairError {
 
 /// A damaged replica during one round.
 struct Patient {
+    repairs: Arc<Repairs>,
     partition: Arc<Partition>,
     sources: Sources,
     /// The segments that can be improved now.
     repairable: Vec<DamagedSegment>,
 }
 
-/// Repairs replicas until the manager is dropped.
-pub(crate) async fn run(manager: Weak<ReplicaManager>, limit: Arc<RateLimit>) {
-    let repairs = manager
+/// Repairs replicas until the repairs are dropped.
+pub(crate) async fn run(repairs: Weak<Repairs>, limit: Arc<RateLimit>) {
+    let new_damage = repairs
         .upgrade()
-        .map(|manager| Arc::clone(&manager.shared().repairs));
-    let Some(repairs) = repairs else {
+        .map(|repairs| Arc::clone(&repairs.has_new_damage));
+    let Some(new_damage) = new_damage else {
         return;
     };
 
     let mut rounds = 0;
     loop {
-        let Some(manager) = manager.upgrade() else {
+        let Some(repairs) = repairs.upgrade() else {
             return;
         };
 
         let mut patients = Vec::new();
-        for partition in manager.damaged_partitions() {
-            patients.extend(manager.examine(partition).await);
+        for partition in repairs.damaged_partitions() {
+            patients.extend(repairs.examine(partition).await);
         }
 
         for patient in patients {
@@ -78,17 +74,15 @@ pub(crate) async fn run(manager: Weak<ReplicaManager>, limit: Arc<RateLimit>) {
             }
         }
 
-        let is_healthy = manager.damaged_partitions().is_empty();
-        drop(manager);
+        let is_healthy = repairs.damaged_partitions().is_empty();
+        drop(repairs);
 
         let delay = if is_healthy {
             Duration::MAX
         } else {
             BACKOFF.delay_after(rounds)
         };
-        let has_new_damage = timeout(delay, repairs.has_new_damage.notified())
-            .await
-            .is_ok();
+        let has_new_damage = timeout(delay, new_damage.notified()).await.is_ok();
         rounds = if has_new_damage {
             0
         } else {
@@ -97,18 +91,18 @@ pub(crate) async fn run(manager: Weak<ReplicaManager>, limit: Arc<RateLimit>) {
     }
 }
 
-impl ReplicaManager {
+impl Repairs {
     /// Returns the replicas that still have damage, and forgets the others.
     fn damaged_partitions(&self) -> Vec<Arc<Partition>> {
-        let mut damaged = self.shared().repairs.damaged.lock();
+        let mut damaged = self.damaged.lock();
         let mut remaining = Vec::new();
         damaged.retain(|_, (partition, _)| {
             let Some(partition) = partition.upgrade().filter(|it| !it.is_closed()) else {
                 return false;
             };
 
-            if !partition.needs_repair() {
-                self.compactor().on_repaired(&partition);
+            if !needs_repair(&partition) {
+                self.compactor.on_repaired(&partition);
                 // It may lead again.
                 partition.directory().notify();
                 return false;
@@ -122,8 +116,8 @@ impl ReplicaManager {
     }
 
     /// Asks the other replicas what they can do for a damaged one, and notes their answers.
-    async fn examine(&self, partition: Arc<Partition>) -> Option<Patient> {
-        let image = self.newest_image();
+    async fn examine(self: &Arc<Self>, partition: Arc<Partition>) -> Option<Patient> {
+        let image = self.replicas.newest_image();
         let placed = image
             .topic_by_id(partition.topic_id())?
             .partition(partition.index())?;
@@ -131,15 +125,19 @@ impl ReplicaManager {
             .replicas
             .iter()
             .copied()
-            .filter(|id| *id != self.node_id());
+            .filter(|id| *id != self.replicas.node_id());
         let (live, down) =
             others.partition(|id| image.broker(*id).is_some_and(|broker| !broker.fenced));
-        let mut sources =
-            Sources::new(Arc::clone(self.peers()), Arc::clone(&partition), live, down);
+        let mut sources = Sources::new(
+            Arc::clone(self.replicas.peers()),
+            Arc::clone(&partition),
+            live,
+            down,
+        );
 
-        on_disk(&partition, Partition::forget_refetched_end).await?;
+        on_disk(&partition, |it| it.forget_refetched_end()).await?;
 
-        let unopened = on_disk(&partition, Partition::retry_unopened_segments).await?;
+        let unopened = on_disk(&partition, |it| retry_unopened_segments(it)).await?;
 
         let segments = partition.reader().damaged_segments();
         let holes: Vec<_> = segments
@@ -182,9 +180,10 @@ impl ReplicaManager {
                 // The file may have all its records, so they are neither replaced nor reported as lost.
                 diagnosis.obstacle = unopened;
             } else if !is_compacted {
-                let surveyed = survey(&partition, &segments, &mut sources, &mut diagnosis).await?;
+                let surveyed =
+                    survey(self, &partition, &segments, &mut sources, &mut diagnosis).await?;
                 repairable.extend(surveyed);
-            } else if healthy.is_empty() && placed.leader == Some(self.node_id()) {
+            } else if healthy.is_empty() && placed.leader == Some(self.replicas.node_id()) {
                 // Only the leader gives up records. The others then copy its log, so that all end up equal.
                 diagnosis.lost = holes;
             } else {
@@ -218,11 +217,12 @@ impl ReplicaManager {
 
         if !repairable.is_empty() && diagnosis.obstacle.is_none() {
             // The obstacle of the last attempt holds until another one has ended.
-            diagnosis.obstacle = partition.diagnosis().obstacle;
+            diagnosis.obstacle = self.diagnosis(&partition).obstacle;
         }
 
-        partition.set_diagnosis(diagnosis);
+        self.set_diagnosis(&partition, diagnosis);
         Some(Patient {
+            repairs: Arc::clone(self),
             partition,
             sources,
             repairable,
@@ -257,7 +257,7 @@ impl ReplicaManager {
             return Ok(());
         }
 
-        let own = self.node_id();
+        let own = self.replicas.node_id();
         if placed.isr.contains(&own) {
             let goes_first = |(id, answer): &(BrokerId, FetchRepairResponse)| {
                 answer.has_damage && *id < own && placed.isr.contains(id)
@@ -266,7 +266,7 @@ impl ReplicaManager {
                 return Err("another damaged replica is copied again first");
             }
 
-            if !partition.can_leave_isr(placed)
+            if !can_leave_isr(partition, placed)
                 && partition.reader().size_bytes() > QUICK_RESYNC_BYTES
             {
                 return Err(
@@ -276,22 +276,85 @@ impl ReplicaManager {
         }
 
         let leader_epoch = placed.leader_epoch;
-        let begin = move |partition: &Partition| {
-            // If the leader has changed, the next round begins again.
-            let _ = partition.as_follower(leader_epoch, |log| {
-                partition.begin_resync(log, start..start, "this log has damaged records");
-                Ok(())
-            });
-            partition.directory().notify();
+        let begin = move |partition: &Arc<Partition>| {
+            partition.begin_resync_for_repair(leader_epoch, start)
         };
-
         on_disk(partition, begin).await;
+        Ok(())
+    }
+
+    /// Notes what the other replicas have answered, and logs what is new about it.
+    fn set_diagnosis(&self, partition: &Partition, diagnosis: Diagnosis) {
+        let before = self.diagnosis(partition);
+        if before == diagnosis {
+            return;
+        }
+
+        let topic_partition = partition.topic_partition();
+
+        if diagnosis.absent.is_empty()
+            && (before.lost != diagnosis.lost || !before.absent.is_empty())
+        {
+            for offsets in &diagnosis.lost {
+                tracing::error!(
+                    %topic_partition,
+                    first_offset = offsets.start.0,
+                    last_offset = offsets.end.0 - 1,
+                    "no replica can provide damaged records; reading them fails until `dohle recover accept-loss`"
+                );
+            }
+        }
+
+        if before.obstacle.is_none()
+            && let Some(obstacle) = &diagnosis.obstacle
+        {
+            tracing::warn!(%topic_partition, obstacle, "the repair of a replica has to wait");
+        }
+
+        let has_other_leaders = before.better_leaders != diagnosis.better_leaders;
+        if let Some((_, known)) = self.damaged.lock().get_mut(&partition.key()) {
+            *known = diagnosis;
+        }
+
+        if has_other_leaders {
+            partition.directory().notify();
+        }
+    }
+
+    /// Lets readers skip damaged records. Blocks.
+    pub(super) fn give_up(
+        &self,
+        partition: &Arc<Partition>,
+        offsets: &Range<Offset>,
+    ) -> io::Result<()> {
+        partition.give_up(offsets)?;
+        self.note_damage(partition);
+        Ok(())
+    }
+
+    /// Puts a repaired segment in the place of the damaged one. Blocks.
+    fn replace_damaged(
+        &self,
+        partition: &Partition,
+        repaired: RepairedSegment,
+    ) -> Result<(), RepairError> {
+        match partition.replace_damaged(repaired) {
+            Ok(()) => {}
+            Err(RemovalError::Outdated | RemovalError::Forbidden(_)) => {
+                return Err(RepairError::Outdated);
+            }
+            Err(RemovalError::Storage(error)) => return Err(error.into()),
+        }
+
+        self.count_repair(partition);
+        partition.wake_watchers();
         Ok(())
     }
 }
 
 /// Finds the segments for which another replica or the bucket has records, and notes which records none of them has.
 async fn survey(
+    repairs: &Arc<Repairs>,
     partition: &Arc<Partition>,
     segments: &[DamagedSegment],
     sources: &mut Sources,
@@ -327,7 +390,8 @@ async fn survey(
                         is_accepted: true,
                     } => {
                         let accepted = hole.start..end;
-                        on_disk(partition, move |it| it.give_up(&accepted))
+                        let repairs = Arc::clone(repairs);
+                        on_disk(partition, move |it| repairs.give_up(it, &accepted))
                             .await?
                             .ok()?;
                         end
@@ -364,10 +428,11 @@ impl Patient {
             };
             count += usize::from(obstacle.is_none());
 
-            self.partition.set_diagnosis(Diagnosis {
+            let diagnosis = Diagnosis {
                 obstacle,
-                ..self.partition.diagnosis()
-            });
+                ..self.repairs.diagnosis(&self.partition)
+            };
+            self.repairs.set_diagnosis(&self.partition, diagnosis);
         }
 
         count
@@ -378,13 +443,20 @@ impl Patient {
         segment: &DamagedSegment,
         limit: &RateLimit,
     ) -> Result<(), RepairError> {
-        let damaged = segment.clone();
-        let plan = self
-            .on_disk(move |partition| partition.plan_repair(&damaged))
-            .await?;
+        let base_offset = segment.offsets.start;
+        let size_bytes = segment.size_bytes;
+        let plan = move |partition: &Arc<Partition>| {
+            check_room_for_repair(partition, size_bytes)?;
+            partition
+                .plan_repair(base_offset)?
+                .ok_or(RepairError::Outdated)
+        };
+        let plan = self.on_disk(plan).await?;
+
         let result = match self.write_segment(&plan, limit).await {
             Ok(repaired) => {
-                self.on_disk(move |partition| partition.replace_damaged(repaired))
+                let repairs = Arc::clone(&self.repairs);
+                self.on_disk(move |partition| repairs.replace_damaged(partition, repaired))
                     .await
             }
             Err(error) => Err(error),
@@ -406,8 +478,8 @@ impl Patient {
         let plan = plan.clone();
         let mut repair = self.on_disk(move |_| Ok(plan.begin()?)).await?;
         loop {
-            let advance = move |partition: &Partition| {
-                partition.check_room_for_repair(STEP_BYTES)?;
+            let advance = move |partition: &Arc<Partition>| {
+                check_room_for_repair(partition, STEP_BYTES)?;
                 Ok((repair.advance(STEP_BYTES)?, repair))
             };
             let (step, unfinished) = self.on_disk(advance).await?;
@@ -443,7 +515,7 @@ impl Patient {
 
     async fn on_disk<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&Partition) -> Result<T, RepairError> + Send + 'static,
+        work: impl FnOnce(&Arc<Partition>) -> Result<T, RepairError> + Send + 'static,
     ) -> Result<T, RepairError> {
         on_disk(&self.partition, work)
             .await
@@ -451,189 +523,37 @@ impl Patient {
     }
 }
 
-impl Partition {
-    /// Notes what the other replicas have answered, and logs what is new about it.
-    fn set_diagnosis(&self, diagnosis: Diagnosis) {
-        let before = self.diagnosis();
-        if before == diagnosis {
-            return;
-        }
-
-        let topic_partition = self.topic_partition();
-
-        if diagnosis.absent.is_empty()
-            && (before.lost != diagnosis.lost || !before.absent.is_empty())
-        {
-            for offsets in &diagnosis.lost {
-                tracing::error!(
-                    %topic_partition,
-                    first_offset = offsets.start.0,
-                    last_offset = offsets.end.0 - 1,
-                    "no replica can provide damaged records; reading them fails until `dohle recover accept-loss`"
-                );
+/// Has the segments checked again whose files could not be opened, and now can. Returns why one of the others
+/// cannot be opened, unless they are missing. Blocks.
+fn retry_unopened_segments(partition: &Partition) -> Option<String> {
+    let mut obstacle = None;
+    for segment in partition.reader().unopened_segments() {
+        let path = segment.path.display();
+        let cause = match segment.error.as_ref().map(without_path) {
+            Some(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            Some(error) => format!("cannot open {path}: {error}; make the file readable"),
+            None => {
+                partition.suspect_damage(segment.base_offset);
+                format!("{path} can be opened again, and is being checked")
             }
-        }
+        };
 
-        if before.obstacle.is_none()
-            && let Some(obstacle) = &diagnosis.obstacle
-        {
-            tracing::warn!(%topic_partition, obstacle, "the repair of a replica has to wait");
-        }
-
-        let has_other_leaders = before.better_leaders != diagnosis.better_leaders;
-        if let Some((_, known)) = self.repairs().damaged.lock().get_mut(&self.key()) {
-            *known = diagnosis;
-        }
-
-        if has_other_leaders {
-            self.directory().notify();
-        }
+        obstacle.get_or_insert(cause);
     }
 
-    /// The offset below which this log's records are committed, and its leader epochs are those of the leader.
-    fn confirmed_end(&self) -> Offset {
-        // The role stays locked, because the high watermark of another one would say nothing about these epochs.
-        if let Some(_leader) = self.leader_state() {
-            return self.high_watermark();
-        }
+    obstacle
+}
 
-        match self.follower_state() {
-            Some(follower) if follower.is_compared_with_leader() => self.high_watermark(),
-            Some(_) | None => Offset(0),
-        }
-    }
-
-    /// Whether producers can go on without this replica in the ISR.
-    pub(crate) fn can_leave_isr(&self, image: &PartitionImage) -> bool {
-        image.isr.len() > usize::try_from(self.config().min_insync_replicas).unwrap_or(usize::MAX)
-    }
-
-    /// Cancels a running resync. A copy from a damaged leader would never end, and keep this replica from following
-    /// meanwhile.
-    fn end_resync_for_repair(&self) {
-        let leader_epoch = self.followed().map(|it| it.leader_epoch);
-        if let Some(leader_epoch) = leader_epoch
-            && self.is_resyncing()
-        {
-            self.cancel_resync(leader_epoch);
-            self.mark();
-            self.directory().notify();
-        }
-    }
-
-    /// Forgets a lost end once this follower has all that its leader has committed. Blocks.
-    fn forget_refetched_end(&self) {
-        let mut log = self.lock_log();
-        let has_lost_end = self
-            .reader()
-            .damage()
-            .iter()
-            .any(|damage| damage.kind == DamageKind::LostEnd);
-        let is_compared = self
-            .follower_state()
-            .is_some_and(|it| it.is_compared_with_leader());
-        if has_lost_end && is_compared && !self.lags() {
-            match log.forget_lost_end() {
-                Ok(()) => {
-                    tracing::info!(topic_partition = %self.topic_partition(), "fetched the lost end of a log again")
-                }
-                Err(error) => self.fail(&error),
-            }
-        }
-    }
-
-    /// Lets readers skip damaged records. Blocks.
-    pub(super) fn give_up(&self, offsets: &Range<Offset>) -> io::Result<()> {
-        let _operation = self.directory().operation();
-        self.lock_log()
-            .accept_loss(offsets)
-            .inspect_err(|error| self.fail(error))?;
-        tracing::warn!(
-            topic_partition = %self.topic_partition(),
-            first_offset = offsets.start.0,
-            last_offset = offsets.end.0 - 1,
-            "gave up damaged offsets, as an operator has decided or because all other replicas have a gap there"
-        );
-
-        if offsets.end >= self.reader().log_end_offset() {
-            self.append_placeholder();
-        }
-
-        self.wake_watchers();
-        self.note_damage();
-        Ok(())
-    }
-
-    /// Appends an empty batch, because a reader only passes a gap when it gets the batch after it. Has no effect unless
-    /// this replica leads.
-    fn append_placeholder(&self) {
-        let mut bytes = encode_placeholder(1, self.environment.clock.now_ms());
-        if self.topic_partition().topic.is_internal() {
-            // Kafka's transaction coordinator would try to parse the marker.
-            let header = BatchHeader::decode(&bytes).expect("built here");
-            bytes = without_records(&BatchHeader {
-                attributes: 0,
-                producer_id: -1,
-                producer_epoch: -1,
-                ..header
-            });
-        }
-
-        let batch = ValidatedBatch::own(bytes, TransactionCheck::Nothing).expect("built here");
-        self.enqueue_append(
-            batch,
-            RequiredAcks::Leader,
-            &AppendCompletion::new(1),
-            0,
-            None,
-        );
-        self.drain_appends_of_others();
-    }
-
-    /// Seals and syncs a damaged segment, so that it can be replaced. Blocks.
-    fn plan_repair(&self, segment: &DamagedSegment) -> Result<RepairPlan, RepairError> {
-        self.check_room_for_repair(segment.size_bytes)?;
-
-        let now_ms = self.environment.clock.now_ms();
-        let base_offset = segment.offsets.start;
-        if self.reader().sealed_segment(base_offset).is_none() {
-            let _operation = self.directory().operation();
-            self.with_open_log(|log| log.roll(now_ms))
-                .transpose()
-                .inspect_err(|error| self.fail(error))?;
-        }
-
-        self.flush_log()?;
-        self.with_open_log(|log| log.plan_repair(base_offset, now_ms))
-            .flatten()
-            .ok_or(RepairError::Outdated)
-    }
-
-    /// Checks that a repair leaves the room that producers need.
-    fn check_room_for_repair(&self, size_bytes: u64) -> Result<(), RepairError> {
-        let space = self.directory().read_space(&*self.environment.disk)?;
-        // Some file systems do not know their size.
-        let is_short =
-            space.total_bytes > 0 && space.usable_bytes < space.resume_bytes() + size_bytes;
-        if is_short {
-            Err(RepairError::NoRoom(size_bytes))
-        } else {
-            Ok(())
-        }
-    }
-
-    /// Puts a repaired segment in the place of the damaged one. Blocks.
-    fn replace_damaged(&self, repaired: RepairedSegment) -> Result<(), RepairError> {
-        match self.lock_log().remove(Removal::Repair(Box::new(repaired))) {
-            Ok(()) => {}
-            Err(RemovalError::Outdated | RemovalError::Forbidden(_)) => {
-                return Err(RepairError::Outdated);
-            }
-            Err(RemovalError::Storage(error)) => return Err(error.into()),
-        }
-
-        self.count_repair();
-        self.wake_watchers();
+/// Checks that a repair leaves the room that producers need.
+fn check_room_for_repair(partition: &Partition, size_bytes: u64) -> Result<(), RepairError> {
+    let space = partition
+        .directory()
+        .read_space(&*partition.shared.environment.disk)?;
+    // Some file systems do not know their size.
+    let is_short = space.total_bytes > 0 && space.usable_bytes < space.resume_bytes() + size_bytes;
+    if is_short {
+        Err(RepairError::NoRoom(size_bytes))
+    } else {
         Ok(())
     }
 }

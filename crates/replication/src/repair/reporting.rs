@@ -13,7 +13,8 @@ use crate::completeness::Wait;
 use crate::directories::hosted_directory::HostedDirectory;
 use crate::partition::Partition;
 use crate::partition::role::Standing;
-use crate::replica_manager::ReplicaManager;
+use crate::repair::Repairs;
+use crate::repair::waiting::wait_after_loss;
 
 const NO_LEADER: &str = "the partition has no leader; if that lasts while all its replicas run, an unclean election chooses the best log";
 
@@ -85,47 +86,41 @@ impl AcceptLossError {
     }
 }
 
-impl ReplicaManager {
-    /// All records that the replicas of this broker are known to lack, except those that were given up.
-    #[must_use]
-    pub fn damage(&self) -> Vec<DamageReport> {
+impl Repairs {
+    /// See [`ReplicaManager::damage`](crate::ReplicaManager::damage).
+    pub(crate) fn damage(&self) -> Vec<DamageReport> {
         let damaged: Vec<_> = self
-            .shared()
-            .repairs
             .damaged
             .lock()
             .values()
             .filter_map(|(it, _)| it.upgrade())
             .collect();
 
-        let image = self.newest_image();
+        let image = self.replicas.newest_image();
         let wait_of = |partition: &Partition| {
             let topic = image.topic_by_id(partition.topic_id())?;
-            partition.wait_after_loss(self.node_id(), topic.partition(partition.index())?, &image)
+            wait_after_loss(
+                partition,
+                self.replicas.node_id(),
+                topic.partition(partition.index())?,
+                &image,
+            )
         };
 
         damaged
             .iter()
             .filter(|it| !it.is_closed())
-            .flat_map(|partition| partition.damage_reports(wait_of(partition)))
+            .flat_map(|partition| self.damage_reports(partition, wait_of(partition)))
             .collect()
     }
 
-    /// The partitions with a requested check that has not ended.
-    #[must_use]
-    pub fn partitions_being_checked(&self) -> Vec<Arc<Partition>> {
-        self.shared()
-            .repairs
-            .requested
-            .lock()
-            .iter()
-            .filter_map(|request| request.partition.upgrade())
-            .collect()
+    /// See [`ReplicaManager::partitions_being_checked`](crate::ReplicaManager::partitions_being_checked).
+    pub(crate) fn partitions_being_checked(&self) -> Vec<Arc<Partition>> {
+        self.replicas.shared().checks.partitions()
     }
 
-    /// The time since the background check has last completed a pass over a log directory. `None` if it never has.
-    #[must_use]
-    pub fn last_check_age(&self, directory: &HostedDirectory) -> Option<Duration> {
+    /// See [`ReplicaManager::last_check_age`](crate::ReplicaManager::last_check_age).
+    pub(crate) fn last_check_age(&self, directory: &HostedDirectory) -> Option<Duration> {
         directory
             .log_directory()
             .check_progress()
@@ -133,9 +128,8 @@ impl ReplicaManager {
             .map(|time_ms| self.age_of(time_ms))
     }
 
-    /// Like [`Self::last_check_age`], but during the first pass the time since that began, because it may never end.
-    #[must_use]
-    pub fn unchecked_time(&self, directory: &HostedDirectory) -> Option<Duration> {
+    /// See [`ReplicaManager::unchecked_time`](crate::ReplicaManager::unchecked_time).
+    pub(crate) fn unchecked_time(&self, directory: &HostedDirectory) -> Option<Duration> {
         let progress = directory.log_directory().check_progress();
         progress
             .completed_ms
@@ -145,24 +139,23 @@ impl ReplicaManager {
 
     /// The time since `time_ms`, or 0 if that is in the future.
     pub(super) fn age_of(&self, time_ms: i64) -> Duration {
-        let age_ms = self.environment().clock.now_ms().saturating_sub(time_ms);
+        let age_ms = self
+            .replicas
+            .environment()
+            .clock
+            .now_ms()
+            .saturating_sub(time_ms);
         Duration::from_millis(u64::try_from(age_ms).unwrap_or(0))
     }
 
-    /// The number of segments that were repaired since the start, or whose derived files were.
-    #[must_use]
-    pub fn repaired_segments(&self) -> u64 {
-        self.shared()
-            .repairs
-            .repaired_segments
-            .load(Ordering::Relaxed)
+    /// See [`ReplicaManager::repaired_segments`](crate::ReplicaManager::repaired_segments).
+    pub(crate) fn repaired_segments(&self) -> u64 {
+        self.repaired_segments.load(Ordering::Relaxed)
     }
-}
 
-impl Partition {
-    /// The damage of this replica, whose partition may `wait` because of a lost end.
-    fn damage_reports(&self, wait: Option<Wait>) -> Vec<DamageReport> {
-        let diagnosis = self.diagnosis();
+    /// The damage of a replica, whose partition may `wait` because of a lost end.
+    fn damage_reports(&self, partition: &Partition, wait: Option<Wait>) -> Vec<DamageReport> {
+        let diagnosis = self.diagnosis(partition);
         let repair = Prospect::Repair {
             obstacle: diagnosis.obstacle,
         };
@@ -177,7 +170,7 @@ impl Partition {
                 last.offsets.end = offsets.end
             }
             _ => {
-                let topic_partition = self.topic_partition().clone();
+                let topic_partition = partition.topic_partition().clone();
                 reports.push(DamageReport {
                     topic_partition,
                     offsets,
@@ -186,7 +179,7 @@ impl Partition {
             }
         };
 
-        for damage in self.reader().damage() {
+        for damage in partition.reader().damage() {
             let Range { mut start, end } = damage.offsets;
 
             match damage.kind {
@@ -195,7 +188,9 @@ impl Partition {
                 DamageKind::LostEnd => {
                     let obstacle = match wait {
                         Some(wait) => Some(wait.to_string()),
-                        None if self.standing() == Standing::Idle => Some(NO_LEADER.to_owned()),
+                        None if partition.standing() == Standing::Idle => {
+                            Some(NO_LEADER.to_owned())
+                        }
                         None => None,
                     };
                     add(start..end, &Prospect::Repair { obstacle });
@@ -215,22 +210,22 @@ impl Partition {
         reports
     }
 
-    /// Gives up records that no replica can provide. With `ignores_absent`, replicas that do not answer do not count.
-    /// Blocks.
-    ///
-    /// # Errors
-    /// See [`AcceptLossError`].
-    pub fn accept_loss(
+    /// See [`ReplicaManager::accept_loss`](crate::ReplicaManager::accept_loss).
+    pub(crate) fn accept_loss(
         &self,
+        partition: &Arc<Partition>,
         offsets: &Range<Offset>,
         ignores_absent: bool,
     ) -> Result<(), AcceptLossError> {
         // Retention may have raised the start since the operator has seen it.
-        let start = offsets.start.max(self.reader().log_start_offset());
+        let start = offsets.start.max(partition.reader().log_start_offset());
         let includes = |report: &DamageReport| {
             report.offsets.start <= start && offsets.end <= report.offsets.end
         };
-        let mut reports = self.damage_reports(None).into_iter().filter(includes);
+        let mut reports = self
+            .damage_reports(partition, None)
+            .into_iter()
+            .filter(includes);
         let report = reports.find(|report| !matches!(report.prospect, Prospect::Repair { .. }));
         let report = report.ok_or(AcceptLossError::NotLost)?;
         if start >= offsets.end {
@@ -241,8 +236,8 @@ impl Partition {
             Prospect::Lost { absent } if !absent.is_empty() && !ignores_absent => Err(
                 AcceptLossError::Absent(absent.iter().map(|id| id.0).collect()),
             ),
-            Prospect::Reused => Ok(self.lock_log().accept_reuse(offsets)?),
-            _ => Ok(self.give_up(&(start..offsets.end))?),
+            Prospect::Reused => Ok(partition.accept_reuse(offsets)?),
+            _ => Ok(self.give_up(partition, &(start..offsets.end))?),
         }
     }
 }

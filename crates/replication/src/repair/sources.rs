@@ -149,7 +149,7 @@ impl Sources {
 
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         loop {
-            let read = move |partition: &Partition| {
+            let read = move |partition: &Arc<Partition>| {
                 partition.reader().read_uploaded(offset, RESPONSE_BYTES)
             };
             match on_disk(&self.partition, read).await {
@@ -179,51 +179,49 @@ impl Sources {
     }
 }
 
-impl Partition {
-    /// Answers a replica that lacks the records with these offsets. Any role will do, because that replica compares
-    /// their leader epochs with its own. Blocks.
-    ///
-    /// # Errors
-    /// If the partition is closed, or its disk fails.
-    pub fn records_for_repair(
-        &self,
-        offsets: &Range<Offset>,
-    ) -> Result<FetchRepairResponse, PartitionError> {
-        if self.is_closed() {
-            return Err(self.why_not_leading());
-        }
-
-        let reader = self.reader();
-        let mut response = FetchRepairResponse {
-            log_start_offset: reader.log_start_offset().0,
-            has_damage: reader.has_unreadable_records() || self.is_resyncing(),
-            ..FetchRepairResponse::default()
-        };
-
-        let intact = reader.read_intact(offsets, RESPONSE_BYTES);
-        match intact.map_err(|error| self.read_error(error))? {
-            IntactRecords::Found(records) => response.records = records,
-            IntactRecords::Absent { end } => response.lacking_end_offset = end.0,
-            IntactRecords::Gap { end } => {
-                response.lacking_end_offset = end.0;
-                response.is_gap = true;
-            }
-            IntactRecords::Damaged { end, is_accepted } => {
-                response.lacking_end_offset = end.0;
-                response.is_accepted = is_accepted;
-                response.is_unreadable = !is_accepted;
-                response.has_damage |= !is_accepted;
-
-                let is_known = reader
-                    .damage()
-                    .iter()
-                    .any(|known| known.offsets.contains(&offsets.start));
-                if !is_known {
-                    self.suspect_damage(offsets.start);
-                }
-            }
-        }
-
-        Ok(response)
+/// Answers a replica that lacks the records with these offsets. Any role will do, because that replica compares
+/// their leader epochs with its own. Blocks.
+///
+/// # Errors
+/// If the partition is closed, or its disk fails.
+pub fn records_for_repair(
+    partition: &Partition,
+    offsets: &Range<Offset>,
+) -> Result<FetchRepairResponse, PartitionError> {
+    if partition.is_closed() {
+        return Err(partition.why_not_leading());
     }
+
+    let reader = partition.reader();
+    let mut response = FetchRepairResponse {
+        log_start_offset: reader.log_start_offset().0,
+        has_damage: reader.has_unreadable_records() || partition.is_resyncing(),
+        ..FetchRepairResponse::default()
+    };
+
+    let intact = reader.read_intact(offsets, RESPONSE_BYTES);
+    match intact.map_err(|error| partition.read_error(error))? {
+        IntactRecords::Found(records) => response.records = records,
+        IntactRecords::Absent { end } => response.lacking_end_offset = end.0,
+        IntactRecords::Gap { end } => {
+            response.lacking_end_offset = end.0;
+            response.is_gap = true;
+        }
+        IntactRecords::Damaged { end, is_accepted } => {
+            response.lacking_end_offset = end.0;
+            response.is_accepted = is_accepted;
+            response.is_unreadable = !is_accepted;
+            response.has_damage |= !is_accepted;
+
+            let is_known = reader
+                .damage()
+                .iter()
+                .any(|known| known.offsets.contains(&offsets.start));
+            if !is_known {
+                partition.suspect_damage(offsets.start);
+            }
+        }
+    }
+
+    Ok(response)
 }

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dohle_model::TopicPartition;
@@ -13,6 +14,8 @@ use crate::directories::disk_reserve::DirectorySpace;
 use crate::directories::hosted_directory::HostedDirectory;
 use crate::partition::Partition;
 use crate::replica_manager::ReplicaManager;
+use crate::replicas::HostedReplicas;
+use crate::replicas::moving::Move;
 
 /// How long a disk may take to report its free space.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
@@ -94,7 +97,8 @@ impl ReplicaManager {
     /// Describes every log directory, in configuration order. One whose disk does not answer counts as offline.
     pub async fn describe_directories(self: &Arc<Self>) -> Vec<DirectoryDescription> {
         let contents = self
-            .ask_directories(Some(ANSWER_MAX), Self::content_of)
+            .replicas
+            .ask_directories(Some(ANSWER_MAX), content_of)
             .await;
 
         let mut described: Vec<_> = self
@@ -139,41 +143,10 @@ impl ReplicaManager {
         described
     }
 
-    fn content_of(
-        &self,
-        directory: &Arc<HostedDirectory>,
-    ) -> Result<DirectoryContent, DescribeDirectoryError> {
-        let space = directory.read_space(&*self.environment().disk);
-        // A failure to read the free space does not take the directory offline: the next write will show whether the
-        // disk works.
-        let space = space.map_err(|error| DescribeDirectoryError::Space(Arc::new(error)));
-        if let Some(reason) = directory.failure() {
-            return Err(DescribeDirectoryError::Offline(Arc::clone(reason)));
-        }
-
-        let mut replicas: Vec<_> = self
-            .partitions_in(directory)
-            .iter()
-            .map(|it| describe_replica(it))
-            .collect();
-
-        let future = self.moves().describe_future(directory);
-        if !future.is_empty() {
-            replicas.extend(future);
-            replicas.sort_by(|a, b| a.topic_partition.cmp(&b.topic_partition));
-        }
-
-        Ok(DirectoryContent {
-            space: space?,
-            is_almost_full: directory.is_almost_full(),
-            disposable_bytes: directory.read_disposable_bytes(),
-            replicas,
-        })
-    }
-
     /// Makes a path absolute.
     fn absolute(&self, path: &Path) -> PathBuf {
-        self.environment()
+        self.replicas
+            .environment()
             .disk
             .absolute(path)
             .unwrap_or_else(|_| path.to_owned())
@@ -213,4 +186,46 @@ fn describe_replica(partition: &Partition) -> ReplicaDescription {
         offset_lag: (partition.high_watermark().0 - reader.log_end_offset().0).max(0),
         is_future: false,
     }
+}
+
+/// Describes a copy that grows in another directory than its replica.
+fn describe_future(it: &Move) -> ReplicaDescription {
+    ReplicaDescription {
+        topic_partition: it.partition.topic_partition().clone(),
+        size_bytes: it.copied_bytes.load(Ordering::Relaxed),
+        offset_lag: it.lag(),
+        is_future: true,
+    }
+}
+
+fn content_of(
+    replicas: &HostedReplicas,
+    directory: &Arc<HostedDirectory>,
+) -> Result<DirectoryContent, DescribeDirectoryError> {
+    let space = directory.read_space(&*replicas.environment().disk);
+    // A failure to read the free space does not take the directory offline: the next write will show whether the
+    // disk works.
+    let space = space.map_err(|error| DescribeDirectoryError::Space(Arc::new(error)));
+    if let Some(reason) = directory.failure() {
+        return Err(DescribeDirectoryError::Offline(Arc::clone(reason)));
+    }
+
+    let mut described: Vec<_> = replicas
+        .partitions_in(directory)
+        .iter()
+        .map(|it| describe_replica(it))
+        .collect();
+
+    let future = replicas.moving().to(directory);
+    if !future.is_empty() {
+        described.extend(future.iter().map(|it| describe_future(it)));
+        described.sort_by(|a, b| a.topic_partition.cmp(&b.topic_partition));
+    }
+
+    Ok(DirectoryContent {
+        space: space?,
+        is_almost_full: directory.is_almost_full(),
+        disposable_bytes: directory.read_disposable_bytes(),
+        replicas: described,
+    })
 }

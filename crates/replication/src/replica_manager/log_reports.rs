@@ -31,7 +31,7 @@ impl ReplicaManager {
                 .filter(|(_, it)| it.leader.is_none() && it.replicas.contains(&self.node_id()));
             for (index, partition) in leaderless {
                 let end = match hosted.as_ref().and_then(|hosted| hosted.partition(index)) {
-                    Some(replica) => replica.final_log_end(),
+                    Some(replica) => final_log_end(replica),
                     None => (!self.is_opening(&topic.name, index)).then_some(OFFLINE),
                 };
                 let log = end.map(|(last_record_epoch, log_end_offset)| ReplicaLog {
@@ -50,14 +50,12 @@ impl ReplicaManager {
     }
 }
 
-impl Partition {
-    /// The epoch of the last record, or -1, and the log end offset. `None` while the log may still change.
-    fn final_log_end(&self) -> Option<(i32, i64)> {
-        if self.is_closed() || self.directory().failure().is_some() {
-            return Some(OFFLINE);
-        }
-
-        let (epoch, end) = self.certain_end();
-        (self.standing() == Standing::Idle).then_some((epoch.map_or(-1, |epoch| epoch.0), end.0))
+/// The epoch of the last record, or -1, and the log end offset. `None` while the log may still change.
+fn final_log_end(partition: &Partition) -> Option<(i32, i64)> {
+    if partition.is_closed() || partition.directory().failure().is_some() {
+        return Some(OFFLINE);
     }
+
+    let (epoch, end) = partition.certain_end();
+    (partition.standing() == Standing::Idle).then_some((epoch.map_or(-1, |epoch| epoch.0), end.0))
 }

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dohle_config::ServerConfig;
-use dohle_log::{IdleProducers, PartitionLog, ProducerBudget};
+use dohle_log::ProducerBudget;
 use dohle_seams::{OffloadExt, Workers};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use crate::compaction;
 use crate::directories::hosted_directory::{Checkpoint, HostedDirectory};
 use crate::directories::set_aside::SetAsideRetention;
-use crate::partition::CloseReason;
+use crate::partition::{CloseReason, producers};
 use crate::repair::{RepairSettings, checking, mending};
 use crate::replica_manager::ReplicaManager;
 use crate::replicas::log_ends::SAMPLE_INTERVAL;
@@ -141,7 +141,7 @@ pub(crate) fn start(
     ];
 
     let mut tasks = JoinSet::new();
-    let runtime = manager.environment().control_runtime.clone();
+    let runtime = manager.replicas.environment().control_runtime.clone();
     for (job, delay, interval) in jobs
         .into_iter()
         .filter(|(_, _, interval)| *interval <= INTERVAL_MAX)
@@ -164,30 +164,33 @@ pub(crate) fn start(
         }
     }
 
-    tasks.spawn_on(compaction::run(Arc::downgrade(manager)), &runtime);
+    tasks.spawn_on(
+        compaction::run(Arc::downgrade(&manager.compactor)),
+        &runtime,
+    );
     tasks.spawn_on(compare_clocks(Arc::downgrade(manager)), &runtime);
 
     for position in 0..manager.directories().len() {
         tasks.spawn_on(watch_space(Arc::downgrade(manager), position), &runtime);
         tasks.spawn_on(
-            checking::run_in_turn(Arc::downgrade(manager), position, intervals.repair),
+            checking::run_in_turn(Arc::downgrade(&manager.repairs), position, intervals.repair),
             &runtime,
         );
     }
 
-    let repair_limit = manager.shared().repairs.limit(intervals.repair);
+    let repair_limit = manager.repairs.limit(intervals.repair);
     tasks.spawn_on(
-        checking::run_requested(Arc::downgrade(manager), Arc::clone(&repair_limit)),
+        checking::run_requested(Arc::downgrade(&manager.repairs), Arc::clone(&repair_limit)),
         &runtime,
     );
     tasks.spawn_on(
-        mending::run(Arc::downgrade(manager), repair_limit),
+        mending::run(Arc::downgrade(&manager.repairs), repair_limit),
         &runtime,
     );
 
     tasks.spawn_on(manager.check_for_stalls(1), &runtime);
 
-    let workers = Arc::clone(&manager.environment().workers);
+    let workers = Arc::clone(&manager.replicas.environment().workers);
     tasks.spawn_on(
         replace_blocked_fetchers(Arc::downgrade(manager), workers),
         &runtime,
@@ -219,7 +222,10 @@ async fn run(
         match job {
             Job::FlushCheck => manager.flush_what_is_due(directory).await,
             Job::Checkpoint(checkpoint) => {
-                manager.write_checkpoint_if_due(directory, checkpoint).await
+                manager
+                    .replicas
+                    .write_checkpoint_if_due(directory, checkpoint)
+                    .await
             }
             Job::RetentionCheck(set_aside) => {
                 manager.delete_old_segments(directory, set_aside).await
@@ -228,7 +234,7 @@ async fn run(
             Job::EarlyProducerExpiration => manager.expire_producers_early(directory).await,
             Job::IsrShrinking => manager.shrink_isrs(),
             Job::Samples => {
-                manager.log_ends().note();
+                manager.replicas.log_ends().note();
                 manager.note_traffic();
             }
         }
@@ -250,7 +256,7 @@ async fn close_failed_directories(
 
         for directory in manager.directories() {
             if let Some(reason) = directory.failure() {
-                for partition in manager.partitions_in(directory) {
+                for partition in manager.replicas.partitions_in(directory) {
                     partition.close(CloseReason::Offline(Arc::clone(reason)));
                 }
             }
@@ -263,7 +269,7 @@ async fn compare_clocks(manager: Weak<ReplicaManager>) {
     while let Some(manager) = manager.upgrade() {
         manager.compare_clocks().await;
 
-        let clocks = Arc::clone(&manager.shared().clocks);
+        let clocks = Arc::clone(&manager.replicas.shared().clocks);
         drop(manager);
         clocks.next_check().await;
     }
@@ -283,14 +289,19 @@ async fn watch_space(manager: Weak<ReplicaManager>, position: usize) {
         let counts_set_aside = std::mem::take(&mut is_first_look);
         let look = move || {
             if directory.set_aside_records().take_review() {
-                manager.delete_obsolete_copies(&directory, &BTreeSet::new());
+                manager
+                    .hosting
+                    .delete_obsolete_copies(&directory, &BTreeSet::new());
             }
 
-            directory.look_at_space(manager.environment(), counts_set_aside, || {
+            directory.look_at_space(manager.replicas.environment(), counts_set_aside, || {
                 // Entries of partitions that were deleted meanwhile must not apply to new ones of the same name.
-                Checkpoint::ALL
-                    .into_iter()
-                    .all(|checkpoint| manager.write_checkpoint(&directory, checkpoint).is_ok())
+                Checkpoint::ALL.into_iter().all(|checkpoint| {
+                    manager
+                        .replicas
+                        .write_checkpoint(&directory, checkpoint)
+                        .is_ok()
+                })
             })
         };
 
@@ -305,7 +316,7 @@ async fn replace_blocked_fetchers(manager: Weak<ReplicaManager>, workers: Arc<Wo
         let Some(manager) = manager.upgrade() else {
             return;
         };
-        manager.fetchers().lock().replace_appending_tasks();
+        manager.hosting.fetchers().lock().replace_appending_tasks();
     }
 }
 
@@ -313,7 +324,7 @@ impl ReplicaManager {
     /// Takes the directories offline whose disks stay stalled for `factor` times [`Self::stall_max`]. Never ends.
     pub(crate) fn check_for_stalls(&self, factor: u64) -> impl Future<Output = ()> + use<> {
         // The locks of the directories must not outlive the manager.
-        let shared = Arc::downgrade(self.shared());
+        let shared = Arc::downgrade(self.replicas.shared());
         let interval = (self.stall_max() / STALL_CHECKS).max(INTERVAL_MIN);
         async move {
             loop {
@@ -333,13 +344,9 @@ impl ReplicaManager {
         let manager = Arc::clone(self);
         let at = Arc::clone(directory);
         let flush = move || {
-            let now_ms = manager.environment().clock.now_ms();
-            for partition in manager.partitions_in(&at) {
-                let is_due = partition.with_open_log(|log| log.needs_flush(now_ms));
-                if is_due == Some(true) {
-                    // Already reported: a failure has taken the directory offline.
-                    let _ = partition.flush_log();
-                }
+            let now_ms = manager.replicas.environment().clock.now_ms();
+            for partition in manager.replicas.partitions_in(&at) {
+                partition.flush_if_due(now_ms);
             }
         };
 
@@ -356,13 +363,19 @@ impl ReplicaManager {
         let manager = Arc::clone(self);
         let at = Arc::clone(directory);
         let delete = move || {
-            for partition in manager.partitions_in(&at) {
+            for partition in manager.replicas.partitions_in(&at) {
                 partition.apply_retention();
             }
 
             if at.set_aside_bytes() > 0 && at.failure().is_none() {
-                manager.delete_obsolete_copies(&at, &BTreeSet::new());
-                at.delete_set_aside(manager.environment(), set_aside, manager.expiry_time_ms());
+                manager
+                    .hosting
+                    .delete_obsolete_copies(&at, &BTreeSet::new());
+                at.delete_set_aside(
+                    manager.replicas.environment(),
+                    set_aside,
+                    manager.expiry_time_ms(),
+                );
             }
         };
 
@@ -375,10 +388,8 @@ impl ReplicaManager {
         let manager = Arc::clone(self);
         let at = Arc::clone(directory);
         let expire = move || {
-            for partition in manager.partitions_in(&at) {
-                if let Some(now_ms) = partition.expiry_time_ms() {
-                    partition.with_open_log(|log: &mut PartitionLog| log.expire_producers(now_ms));
-                }
+            for partition in manager.replicas.partitions_in(&at) {
+                partition.expire_producers();
             }
         };
 
@@ -392,27 +403,13 @@ impl ReplicaManager {
             return;
         };
 
-        let now_ms = self.environment().clock.now_ms();
+        let now_ms = self.replicas.environment().clock.now_ms();
         if budget.needs_rounds() {
             let manager = Arc::clone(self);
             let at = Arc::clone(directory);
             let budget = Arc::clone(budget);
             let expire = move || {
-                let mut partitions = manager.partitions_in(&at);
-                let mut idle = IdleProducers::default();
-                partitions.retain(|partition| !partition.keeps_producers_waiting());
-
-                for partition in &partitions {
-                    partition.with_open_log(|log| log.age_producers(&mut idle, now_ms));
-                }
-
-                let Some(rounds) = budget.rounds_to_expire(&idle) else {
-                    return;
-                };
-
-                for partition in &partitions {
-                    partition.with_open_log(|log| log.expire_producers_early(rounds));
-                }
+                producers::expire_early(manager.replicas.partitions_in(&at), &budget, now_ms)
             };
 
             directory.pools().upkeep.run(expire).await;

@@ -136,6 +136,7 @@ impl ReplicaManager {
     /// The time since the record at `offset` was appended. The latest timestamp in its batch is the closest to that.
     fn age(&self, partition: &Partition, offset: Offset, batch: &BatchHeader) -> Option<Duration> {
         let age_ms = self
+            .replicas
             .environment()
             .clock
             .now_ms()
@@ -148,17 +149,24 @@ impl ReplicaManager {
         // A record that is dated before its folder was either copied here, or has brought its date from elsewhere.
         // Only samples can tell which.
         let is_credible = batch.max_timestamp >= 0
-            && (self.log_ends().covers(partition, offset)
+            && (self.replicas.log_ends().covers(partition, offset)
                 || Some(batch.max_timestamp) >= self.created_ms(partition));
-        self.log_ends()
+        self.replicas
+            .log_ends()
             .age(partition, offset, is_credible.then_some(by_timestamp))
     }
 
     /// The result for a record in remote storage. `timestamp` is the timestamp of a record nearby, or -1.
     fn remote_record(&self, partition: &Partition, offset: Offset, timestamp: i64) -> NextRecord {
-        let age_ms =
-            u64::try_from(self.environment().clock.now_ms().saturating_sub(timestamp)).unwrap_or(0);
-        let age = self.log_ends().age(
+        let age_ms = u64::try_from(
+            self.replicas
+                .environment()
+                .clock
+                .now_ms()
+                .saturating_sub(timestamp),
+        )
+        .unwrap_or(0);
+        let age = self.replicas.log_ends().age(
             partition,
             offset,
             (timestamp >= 0).then(|| Duration::from_millis(age_ms)),
@@ -177,6 +185,14 @@ impl ReplicaManager {
             .reader()
             .active_file()
             .with_file_name("partition.metadata");
-        Some(self.environment().disk.facts(&path).ok()??.modified_ms - CREATION_MS_MAX)
+        Some(
+            self.replicas
+                .environment()
+                .disk
+                .facts(&path)
+                .ok()??
+                .modified_ms
+                - CREATION_MS_MAX,
+        )
     }
 }

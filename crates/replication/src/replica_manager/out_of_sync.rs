@@ -147,10 +147,10 @@ impl ReplicaManager {
             return (OutOfSyncCause::NoLeader, None);
         };
 
-        let failure = self.fetchers().lock().failure(partition, leader);
+        let failure = self.hosting.fetchers().lock().failure(partition, leader);
         match failure {
             Some((cause, error)) => (cause, Some(error)),
-            None if partition.lags() && limits(self.follower_throttle(), partition) => {
+            None if partition.lags() && limits(&self.follower_throttle, partition) => {
                 (OutOfSyncCause::Throttled, None)
             }
             None if partition.is_resyncing() => (

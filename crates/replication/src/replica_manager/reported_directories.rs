@@ -17,13 +17,14 @@
 
 use std::collections::BTreeSet;
 
-use dohle_metadata::features::ELIGIBLE_LEADER_REPLICAS;
 use dohle_metadata::{Image, PartitionImage};
 use dohle_model::{BrokerId, DirectoryId, Offset, PartitionIndex, TopicId, Uuid};
 use tokio::sync::watch;
 
-use crate::completeness::{Conduct, Situation, Wait, conduct};
+use crate::completeness::{Conduct, Situation, conduct};
 use crate::partition::Partition;
+use crate::repair::can_leave_isr;
+use crate::repair::waiting::wait_after_loss;
 use crate::replica_manager::ReplicaManager;
 
 /// The id that stands for a directory without room. No broker has it, and it is never reserved.
@@ -31,111 +32,15 @@ pub(crate) fn without_room(directory: DirectoryId) -> DirectoryId {
     DirectoryId(Uuid(directory.0.0.map(|byte| !byte)))
 }
 
-/// Whether the controller compares the replicas' logs, without an operator, before it elects a last leader that has
-/// had an unclean shutdown. Apache Kafka's controllers, which write no founding, do not.
-pub(crate) fn compares_logs(cluster: &Image) -> bool {
-    cluster.founding().is_some() && cluster.feature_level(ELIGIBLE_LEADER_REPLICAS).is_some()
-}
-
-/// The situation of the replica on the broker `local`, if it has reported a loss, and the partition has no leader.
-fn situation_after_loss(
-    local: BrokerId,
-    image: &PartitionImage,
-    cluster: &Image,
-) -> Option<Situation> {
-    if image.leader.is_some() || image.directory_of(local) != Some(DirectoryId::LOST) {
-        return None;
-    }
-
-    let mut others = image
-        .replicas
-        .iter()
-        .filter(|id| **id != local && cluster.broker(**id).is_some())
-        .peekable();
-    others.peek()?;
-
-    if image.isr == [local] {
-        Some(Situation::LastInSync)
-    } else if image.last_known_elr != [local] {
-        None
-    } else if !compares_logs(cluster) {
-        Some(Situation::LastLeaderWithoutComparison)
-    } else if others.any(|id| !cluster.is_active(*id)) {
-        // An eligible replica that is down may yet turn out to have lost its end, too.
-        Some(Situation::LastLeaderWithoutOthers)
-    } else {
-        None
-    }
-}
-
-impl Partition {
-    /// Whether this replica cannot take part in commits.
-    fn must_leave_isr(&self, image: &PartitionImage) -> bool {
-        let is_copied_again = self.reader().has_unreadable_records()
-            && self.is_resyncing()
-            && self.can_leave_isr(image);
-        self.has_lost_files()
-            || self.waits_for_space()
-            || self.lacks_remote_storage()
-            || is_copied_again
-    }
-
-    /// Whether this replica is damaged, has led, and leaves that to another one.
-    fn yields_leadership(&self, local: BrokerId, image: &PartitionImage, cluster: &Image) -> bool {
-        let withdrawn = without_room(self.directory().id());
-        let has_led = image.leader == Some(local) || image.directory_of(local) == Some(withdrawn);
-
-        // The other one may have yielded as well since it was asked.
-        let may_lead = |id: &BrokerId| match (image.directory_of(*id), cluster.broker(*id)) {
-            (Some(directory), Some(broker)) => {
-                directory.is_reserved() || broker.log_directories.contains(&directory)
-            }
-            (None, broker) => broker.is_some(),
-            (Some(_), None) => false,
-        };
-
-        has_led && image.leader.is_some() && self.better_leaders(image).iter().any(may_lead)
-    }
-
-    /// What the partition waits for, if this replica has reported a loss, and would be elected as the last leader while
-    /// another one may have the lost records.
-    pub(crate) fn wait_after_loss(
-        &self,
-        local: BrokerId,
-        image: &PartitionImage,
-        cluster: &Image,
-    ) -> Option<Wait> {
-        if self.config().unclean_leader_election_enable {
-            return None;
-        }
-
-        let situation = situation_after_loss(local, image, cluster)?;
-        match conduct(self.completeness(), situation) {
-            Conduct::Waits(wait) => Some(wait),
-            Conduct::GoesOn | Conduct::ReportsLoss | Conduct::Restores => None,
-        }
-    }
-
-    /// The directory to report for this replica of the broker `local`.
-    fn reported_directory(
-        &self,
-        local: BrokerId,
-        image: &PartitionImage,
-        cluster: &Image,
-    ) -> DirectoryId {
-        let directory = self.directory().id();
-        if !image.isr.iter().any(|id| *id != local) {
-            return directory;
-        }
-
-        if self.has_lost_files() {
-            DirectoryId::LOST
-        } else if self.must_leave_isr(image) || self.yields_leadership(local, image, cluster) {
-            without_room(directory)
-        } else {
-            directory
-        }
-    }
+/// Whether a replica cannot take part in commits.
+fn must_leave_isr(partition: &Partition, image: &PartitionImage) -> bool {
+    let is_copied_again = partition.reader().has_unreadable_records()
+        && partition.is_resyncing()
+        && can_leave_isr(partition, image);
+    partition.has_lost_files()
+        || partition.waits_for_space()
+        || partition.lacks_remote_storage()
+        || is_copied_again
 }
 
 impl ReplicaManager {
@@ -175,19 +80,16 @@ impl ReplicaManager {
                     continue;
                 };
 
-                if partition
-                    .wait_after_loss(self.node_id(), placed, image)
-                    .is_some()
-                {
+                if wait_after_loss(partition, self.node_id(), placed, image).is_some() {
                     continue;
                 }
 
-                let directory = partition.reported_directory(self.node_id(), placed, image);
+                let directory = self.reported_directory(partition, placed, image);
                 // A leader may have added it again just before it learned of the report.
                 let is_withdrawn = directory != partition.directory().id();
                 let must_leave = is_withdrawn
                     && placed.isr.contains(&self.node_id())
-                    && partition.must_leave_isr(placed);
+                    && must_leave_isr(partition, placed);
 
                 if recorded != directory || must_leave {
                     let reported = if self.has_lost_records(partition, recorded) {
@@ -250,5 +152,57 @@ impl ReplicaManager {
             .iter()
             .any(|it| recorded == it.id() || recorded == without_room(it.id()));
         !recorded.is_reserved() && !is_known && partition.reader().log_end_offset() == Offset(0)
+    }
+
+    /// Whether a replica is damaged, has led, and leaves that to another one.
+    fn yields_leadership(
+        &self,
+        partition: &Partition,
+        image: &PartitionImage,
+        cluster: &Image,
+    ) -> bool {
+        let local = self.node_id();
+        let withdrawn = without_room(partition.directory().id());
+        let has_led = image.leader == Some(local) || image.directory_of(local) == Some(withdrawn);
+
+        // The other one may have yielded as well since it was asked.
+        let may_lead = |id: &BrokerId| match (image.directory_of(*id), cluster.broker(*id)) {
+            (Some(directory), Some(broker)) => {
+                directory.is_reserved() || broker.log_directories.contains(&directory)
+            }
+            (None, broker) => broker.is_some(),
+            (Some(_), None) => false,
+        };
+
+        has_led
+            && image.leader.is_some()
+            && self
+                .repairs
+                .better_leaders(partition, image)
+                .iter()
+                .any(may_lead)
+    }
+
+    /// The directory to report for a replica.
+    fn reported_directory(
+        &self,
+        partition: &Partition,
+        image: &PartitionImage,
+        cluster: &Image,
+    ) -> DirectoryId {
+        let directory = partition.directory().id();
+        if !image.isr.iter().any(|id| *id != self.node_id()) {
+            return directory;
+        }
+
+        if partition.has_lost_files() {
+            DirectoryId::LOST
+        } else if must_leave_isr(partition, image)
+            || self.yields_leadership(partition, image, cluster)
+        {
+            without_room(directory)
+        } else {
+            directory
+        }
     }
 }

@@ -25,7 +25,7 @@ impl ReplicaManager {
     }
 
     async fn close_directories(self: &Arc<Self>, broker_epoch: i64) {
-        let stopped = tokio::time::timeout(self.stall_max(), self.moves().stop()).await;
+        let stopped = tokio::time::timeout(self.stall_max(), self.moves.stop()).await;
         if stopped.is_err() {
             tracing::warn!(
                 "a replica on its way to another log directory waits for a disk; shutting down anyway"
@@ -49,10 +49,10 @@ impl ReplicaManager {
         directory: &Arc<HostedDirectory>,
         broker_epoch: i64,
     ) {
-        let partitions = self.partitions_in(directory);
+        let partitions = self.replicas.partitions_in(directory);
         let share = partitions
             .len()
-            .div_ceil(self.recovery_threads_per_directory())
+            .div_ceil(self.hosting.settings().recovery_threads_per_directory)
             .max(1);
         let jobs: Vec<_> = partitions
             .chunks(share)
@@ -86,7 +86,7 @@ impl ReplicaManager {
         let finish = move || {
             let _operation = at.operation();
             for checkpoint in Checkpoint::ALL {
-                manager.write_checkpoint(&at, checkpoint)?;
+                manager.replicas.write_checkpoint(&at, checkpoint)?;
             }
             at.log_directory().mark_clean_shutdown(broker_epoch)
         };

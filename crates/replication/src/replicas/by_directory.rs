@@ -9,9 +9,9 @@ use futures_util::future::join_all;
 use crate::directories::directory_pools::DirectoryPools;
 use crate::directories::hosted_directory::HostedDirectory;
 use crate::partition::Partition;
-use crate::replica_manager::ReplicaManager;
+use crate::replicas::HostedReplicas;
 
-impl ReplicaManager {
+impl HostedReplicas {
     /// Asks all log directories that are online the same question, at the same time. Returns the answers in the order
     /// of the directories, `None` for those that take longer than `patience`.
     pub(crate) async fn ask_directories<T: Send + 'static>(
@@ -25,10 +25,10 @@ impl ReplicaManager {
             .filter(|directory| directory.failure().is_none());
 
         let asked = online.map(|directory| {
-            let manager = Arc::clone(self);
+            let replicas = Arc::clone(self);
             let at = Arc::clone(directory);
             let question = question.clone();
-            let question = move || question(&manager, &at);
+            let question = move || question(&replicas, &at);
 
             async move {
                 let answer = match patience {

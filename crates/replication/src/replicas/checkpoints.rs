@@ -8,9 +8,9 @@ use dohle_seams::OffloadExt;
 
 use crate::directories::hosted_directory::{Checkpoint, CheckpointOffsets, HostedDirectory};
 use crate::partition::Partition;
-use crate::replica_manager::ReplicaManager;
+use crate::replicas::HostedReplicas;
 
-impl ReplicaManager {
+impl HostedReplicas {
     /// Writes a checkpoint file of a directory that is online, if its offsets may have changed.
     pub(crate) async fn write_checkpoint_if_due(
         self: &Arc<Self>,
@@ -25,9 +25,9 @@ impl ReplicaManager {
         };
 
         if due && directory.failure().is_none() {
-            let manager = Arc::clone(self);
+            let replicas = Arc::clone(self);
             let at = Arc::clone(directory);
-            let write = move || manager.write_checkpoint(&at, checkpoint);
+            let write = move || replicas.write_checkpoint(&at, checkpoint);
             // Already reported: a failure has taken the directory offline.
             let _ = directory.pools().upkeep.run(write).await;
         }
@@ -69,9 +69,9 @@ impl ReplicaManager {
     /// must not apply to later partitions with the same names. Checkpoints that an Apache Kafka has emptied are
     /// restored first.
     pub(crate) async fn replace_stale_checkpoints(self: &Arc<Self>) {
-        let manager = Arc::clone(self);
+        let replicas = Arc::clone(self);
         let replace = move || {
-            for directory in manager.directories() {
+            for directory in replicas.directories() {
                 if directory.failure().is_none()
                     && let Err(error) = directory.log_directory().protect_checkpoints()
                 {
@@ -79,9 +79,9 @@ impl ReplicaManager {
                 }
 
                 for checkpoint in Checkpoint::ALL {
-                    if directory.failure().is_none() && manager.is_stale(directory, checkpoint) {
+                    if directory.failure().is_none() && replicas.is_stale(directory, checkpoint) {
                         // Already reported: a failure has taken the directory offline.
-                        let _ = manager.write_checkpoint(directory, checkpoint);
+                        let _ = replicas.write_checkpoint(directory, checkpoint);
                     }
                 }
             }
@@ -127,7 +127,7 @@ impl ReplicaManager {
         let arriving = if checkpoint == Checkpoint::CleanedEnds {
             Vec::new()
         } else {
-            self.moves().arriving_in(directory)
+            self.moving.arriving_in(directory)
         };
 
         let hosted = self.partitions_in(directory);
@@ -141,11 +141,5 @@ impl ReplicaManager {
 
         let offsets: BTreeMap<_, _> = arriving.iter().chain(&hosted).filter_map(entry).collect();
         offsets.into_iter().collect()
-    }
-
-    pub(crate) fn partitions_in(&self, directory: &Arc<HostedDirectory>) -> Vec<Arc<Partition>> {
-        let mut partitions = self.partitions();
-        partitions.retain(|partition| Arc::ptr_eq(partition.directory(), directory));
-        partitions
     }
 }

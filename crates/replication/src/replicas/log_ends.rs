@@ -1,7 +1,7 @@
 //! Remembers when the logs grew, so that a producer's clock cannot falsify the age of a record.
 
 use std::collections::VecDeque;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dohle_model::Offset;
@@ -101,7 +101,7 @@ pub(crate) struct LogEnds(Mutex<FixedHashMap<PartitionKey, (Weak<Partition>, Gro
 
 impl LogEnds {
     /// Begins the samples of a replica, or discards them: one that is out of sync gets records long after their append.
-    pub(crate) fn set_in_sync(&self, partition: &Partition, is_in_sync: bool) {
+    pub(crate) fn set_in_sync(&self, partition: &Arc<Partition>, is_in_sync: bool) {
         let mut all = self.0.lock();
 
         if !is_in_sync {
@@ -111,7 +111,7 @@ impl LogEnds {
 
         let is_known = all
             .get(&partition.key())
-            .is_some_and(|(known, _)| known.ptr_eq(&partition.this));
+            .is_some_and(|(known, _)| known.as_ptr() == Arc::as_ptr(partition));
         if !is_known {
             let first = Sample {
                 at: Instant::now(),
@@ -119,7 +119,7 @@ impl LogEnds {
             };
             all.insert(
                 partition.key(),
-                (Weak::clone(&partition.this), Growth([first].into())),
+                (Arc::downgrade(partition), Growth([first].into())),
             );
         }
     }

@@ -194,7 +194,7 @@ async fn interrupt_move(changes: u64, loses_power: bool) -> bool {
     super::restart_at(&before, 7);
 
     let mut acknowledged = fill(&before, 5).await;
-    manager.write_all_checkpoints(before.directory());
+    manager.replicas.write_all_checkpoints(before.directory());
     disk.fail_after(Some(changes));
     request(&manager, &before, "/b").await;
 
@@ -414,7 +414,7 @@ async fn move_can_be_followed_redirected_and_cancelled() {
     let sent = fill_with(&partition, 40, 10_000).await;
 
     // Nothing is copied after the first step.
-    manager.moves().limit.set(1);
+    manager.moves.limit.set(1);
 
     let future_in = async |folder: &str| {
         let described = manager.describe_directories().await;
@@ -460,7 +460,7 @@ async fn move_can_be_followed_redirected_and_cancelled() {
     sleep(Duration::from_secs(5)).await;
     assert!(future_in("/c").await.is_none());
 
-    manager.moves().limit.set(i64::MAX);
+    manager.moves.limit.set(i64::MAX);
     sleep(Duration::from_secs(5)).await;
     assert_eq!(
         (folder(&partition), values(&partition)),
@@ -516,7 +516,7 @@ async fn topic_can_be_deleted_and_created_again_during_a_move() {
     let manager = start(&environment, &FOLDERS, &metadata.0).await;
     let before = partition(&manager);
     fill_with(&before, 40, 10_000).await;
-    manager.moves().limit.set(1);
+    manager.moves.limit.set(1);
     request(&manager, &before, "/b").await;
     sleep(Duration::from_secs(5)).await;
     assert_eq!(future_folders(&disk, "/b"), 1);
@@ -529,7 +529,7 @@ async fn topic_can_be_deleted_and_created_again_during_a_move() {
 
     let after = partition(&manager);
     append(&after, "new", RequiredAcks::All).await.unwrap();
-    manager.moves().limit.set(i64::MAX);
+    manager.moves.limit.set(i64::MAX);
     sleep(Duration::from_secs(100)).await;
     assert_eq!(
         (folder(&after), values(&after)),

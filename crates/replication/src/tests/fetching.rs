@@ -28,6 +28,7 @@ use tokio::time::{Instant, timeout};
 use super::leadership::{copied, follow};
 use super::{Fixture, end, fixture, open};
 use crate::partition::Partition;
+use crate::partition::opening::OpenedLog;
 use crate::peers::{PeerError, Peers};
 use crate::replicating::replica_fetcher::{FetcherSettings, ReplicaFetchers};
 use crate::replicating::throttle::{Throttle, ThrottleSide};
@@ -324,15 +325,15 @@ fn other_partition(fixture: &Fixture) -> Arc<Partition> {
     });
 
     let traffic = Arc::new(TopicTraffic::new(topic_id));
-    Partition::new(
+    let opened = OpenedLog {
         topic_partition,
-        Arc::new(config()),
-        log.unwrap(),
-        Offset(0),
-        &fixture.directory,
-        traffic,
-        Arc::clone(&fixture.shared),
-    )
+        config: Arc::new(config()),
+        log: log.unwrap(),
+        high_watermark: Offset(0),
+        directory: &fixture.directory,
+    };
+
+    Partition::new(opened, traffic, Arc::clone(&fixture.shared))
 }
 
 #[tokio::test(start_paused = true)]

@@ -635,7 +635,7 @@ async fn two_partitions() -> (World, [Arc<Partition>; 2]) {
 async fn producers_wait_only_for_their_own_disk_while_workers_avoid_disks() {
     let (World { pools, manager, .. }, [slow, fine]) = two_partitions().await;
     pools.hang(0);
-    manager.environment().workers.avoid_disks(true);
+    manager.replicas.environment().workers.avoid_disks(true);
 
     let waiting: Vec<_> = (0..100)
         .map(|_| start_append(&slow, "a", RequiredAcks::Leader))

@@ -35,7 +35,8 @@ use crate::partition::leading::append_queue::RequiredAcks;
 use crate::peers::{PeerError, Peers};
 use crate::replica_manager::directory_description::DirectoryError;
 use crate::replica_manager::maintenance::MaintenanceIntervals;
-use crate::replica_manager::{ReplicaManager, ReplicaManagerOptions, StartError};
+use crate::replica_manager::{ReplicaManager, ReplicaManagerOptions};
+use crate::replicas::start_error::StartError;
 use crate::replicating::replica_fetcher::FetcherSettings;
 
 /// The resource type of topics in a ConfigRecord.

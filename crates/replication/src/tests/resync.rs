@@ -19,6 +19,7 @@ use tokio::time::{sleep, timeout};
 use super::fetching::{Asked, fetchers, response};
 use super::{Fixture, end, fetched, fixture, lead, open, seeded_fixture};
 use crate::partition::Partition;
+use crate::partition::compacting::RunningCompaction;
 use crate::partition::following::FollowedLeader;
 use crate::partition::leading::leader_state::DELETES_RETAINED_FOR;
 use crate::replicating::replica_fetcher::ReplicaFetchers;
@@ -108,7 +109,8 @@ fn compact(partition: &Partition) {
     write(partition, "z");
     partition.lock_log().roll(1).unwrap();
 
-    let compaction = partition.choose_compaction().unwrap().unwrap();
+    let running = RunningCompaction::begin(partition).unwrap().unwrap();
+    let compaction = running.work();
     let keys = compaction
         .read_keys(
             &KeyMemory {
@@ -132,7 +134,7 @@ fn compact(partition: &Partition) {
             .unwrap();
     }
 
-    partition.lock_log().on_compacted(&compaction, &keys);
+    running.finish(&keys);
 }
 
 async fn expire_tombstones(partition: &Partition) {

@@ -13,8 +13,9 @@ use super::{name_some, signed_metadata, was_placed_by};
 use crate::directories::folders::FolderRemoval;
 use crate::directories::hosted_directory::HostedDirectory;
 use crate::directory_moves::interrupted::ReplacedFolder;
+use crate::hosting::Hosting;
 use crate::hosting::obsolete_copies::knows_all_topics;
-use crate::replica_manager::{ReplicaManager, StartError};
+use crate::replicas::start_error::StartError;
 
 /// What a start has found in the log directories.
 #[derive(Default)]
@@ -29,7 +30,7 @@ pub(crate) struct FoundFolders {
     pub(crate) replaced: Vec<ReplacedFolder>,
 }
 
-impl ReplicaManager {
+impl Hosting {
     /// Compares the partitions' folders with `image`. Changes nothing: a start that is refused leaves them as they
     /// were.
     ///
@@ -40,19 +41,20 @@ impl ReplicaManager {
         self: &Arc<Self>,
         image: &Arc<Image>,
     ) -> Result<FoundFolders, StartError> {
-        let manager = Arc::clone(self);
+        let hosting = Arc::clone(self);
         let image = Arc::clone(image);
-        self.environment()
+        self.replicas
+            .environment()
             .offload
-            .run(move || manager.explain_folders_now(&image))
+            .run(move || hosting.explain_folders_now(&image))
             .await
     }
 
     fn explain_folders_now(&self, image: &Image) -> Result<FoundFolders, StartError> {
         let mut found = FoundFolders::default();
         let mut placed: BTreeMap<TopicPartition, &Arc<HostedDirectory>> = BTreeMap::new();
-        for directory in self.directories() {
-            let storage = |error| self.storage(directory, error);
+        for directory in self.replicas.directories() {
+            let storage = |error| StartError::storage(directory, error);
             let log_directory = directory.log_directory();
             let mut unexplained = Vec::new();
             for topic_partition in log_directory.partitions().map_err(storage)? {
@@ -74,8 +76,9 @@ impl ReplicaManager {
                         .as_ref()
                         .is_none_or(|metadata| metadata.belongs_to(topic.id));
                     is_same
-                        && partition
-                            .is_some_and(|partition| partition.replicas.contains(&self.node_id()))
+                        && partition.is_some_and(|partition| {
+                            partition.replicas.contains(&self.replicas.node_id())
+                        })
                 });
 
                 if let Some(topic) = topic {
@@ -88,7 +91,9 @@ impl ReplicaManager {
                     }
 
                     if let Some(other) = placed.insert(topic_partition.clone(), directory) {
-                        let replaced = self.replaced_by_move(&topic_partition, [other, directory]);
+                        let replaced = self
+                            .moves
+                            .replaced_by_move(&topic_partition, [other, directory]);
                         if let Some(replaced) = replaced.map_err(storage)? {
                             found.replaced.push(replaced);
                             continue;
@@ -130,8 +135,9 @@ impl ReplicaManager {
                     }
                     None => {
                         let folder = log_directory.partition_path(&topic_partition);
-                        let is_partition = is_partition_folder(&*self.environment().disk, &folder)
-                            .map_err(storage)?;
+                        let is_partition =
+                            is_partition_folder(&*self.replicas.environment().disk, &folder)
+                                .map_err(storage)?;
                         if !is_partition {
                             continue;
                         }
@@ -178,7 +184,7 @@ impl ReplicaManager {
         let is_placed = topic
             .partition(folder.partition)?
             .replicas
-            .contains(&self.node_id());
+            .contains(&self.replicas.node_id());
 
         is_placed.then(|| TopicPartition {
             topic: topic.name.clone(),
@@ -188,7 +194,7 @@ impl ReplicaManager {
 
     /// Whether the name of a partition leads to a folder with this topic id. Blocks.
     fn has_folder_of(&self, topic_partition: &TopicPartition, topic_id: TopicId) -> bool {
-        self.directories().iter().any(|directory| {
+        self.replicas.directories().iter().any(|directory| {
             let metadata = directory
                 .log_directory()
                 .partition_metadata(topic_partition);
@@ -205,11 +211,11 @@ impl ReplicaManager {
         self: &Arc<Self>,
         strays: Vec<(Arc<HostedDirectory>, TopicPartition)>,
     ) -> Result<(), StartError> {
-        let manager = Arc::clone(self);
+        let hosting = Arc::clone(self);
         let job = move || {
             for (directory, topic_partition) in &strays {
                 let removed = directory.remove_folder(
-                    manager.environment(),
+                    hosting.replicas.environment(),
                     topic_partition,
                     FolderRemoval::Stray,
                 );
@@ -217,13 +223,13 @@ impl ReplicaManager {
                     Ok(_) => {}
                     // A full disk may have no room for the longer name. The folder does no harm: it names its topic.
                     Err(error) if Fault::of(&error) == Fault::Shortage => {}
-                    Err(error) => return Err(manager.storage(directory, error)),
+                    Err(error) => return Err(StartError::storage(directory, error)),
                 }
             }
 
-            for directory in manager.directories() {
+            for directory in hosting.replicas.directories() {
                 let log_directory = directory.log_directory();
-                let storage = |error| manager.storage(directory, error);
+                let storage = |error| StartError::storage(directory, error);
                 log_directory.sync_names().map_err(storage)?;
                 log_directory
                     .forget_outdated_stray_segments()
@@ -240,7 +246,7 @@ impl ReplicaManager {
             Ok(())
         };
 
-        self.environment().offload.run(job).await
+        self.replicas.environment().offload.run(job).await
     }
 
     /// Names this cluster in the folders of partitions that an earlier release has made.
@@ -249,7 +255,7 @@ impl ReplicaManager {
         unsigned: &[(Arc<HostedDirectory>, TopicPartition, TopicId)],
         metadata_offset: i64,
     ) {
-        for directory in self.directories() {
+        for directory in self.replicas.directories() {
             let is_here = |(at, ..): &(Arc<HostedDirectory>, TopicPartition, TopicId)| {
                 Arc::ptr_eq(at, directory)
             };

@@ -25,6 +25,7 @@ use self::progress::{Outcome, ResyncProgress};
 use crate::partition::Partition;
 use crate::partition::following::{Destination, FetchedRecords, FollowerPosition, FollowingError};
 use crate::partition::removal::Removal;
+use crate::traffic::rate_limit::RateLimit;
 
 /// A copy that has run out of room begins again after this time at the latest, because the leader's log may have
 /// shrunk.
@@ -164,7 +165,9 @@ impl Partition {
             return Err(FollowingError::Overtaken);
         }
 
-        self.count_resync(fetched.records.len());
+        if let Some(limit) = self.resync_limit() {
+            limit.record(fetched.records.len());
+        }
 
         let mut copy = resync.copy.lock();
         let leader_start = fetched.bounds.log_start_offset;
@@ -330,5 +333,34 @@ impl Partition {
         );
 
         Ok(())
+    }
+
+    /// The limit for copying this replica again, if that is a repair.
+    pub(crate) fn resync_limit(&self) -> Option<&RateLimit> {
+        let limit = self.shared.repair_limit.get()?;
+        self.reader().has_unreadable_records().then_some(&**limit)
+    }
+
+    /// Cancels a running resync. A copy from a damaged leader would never end, and keep this replica from following
+    /// meanwhile.
+    pub(crate) fn end_resync_for_repair(&self) {
+        let leader_epoch = self.followed().map(|it| it.leader_epoch);
+        if let Some(leader_epoch) = leader_epoch
+            && self.is_resyncing()
+        {
+            self.cancel_resync(leader_epoch);
+            self.mark();
+            self.directory().notify();
+        }
+    }
+
+    /// Copies a damaged log again from `start` on, unless the leader epoch has ended. Blocks.
+    pub(crate) fn begin_resync_for_repair(&self, leader_epoch: LeaderEpoch, start: Offset) {
+        // If the leader has changed, the next round of repairs begins again.
+        let _ = self.as_follower(leader_epoch, |log| {
+            self.begin_resync(log, start..start, "this log has damaged records");
+            Ok(())
+        });
+        self.directory().notify();
     }
 }

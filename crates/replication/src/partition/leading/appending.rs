@@ -16,7 +16,6 @@ use crate::directories::hosted_directory::is_no_space;
 use crate::partition::Partition;
 use crate::partition::leading::append_completion::{AppendCompletion, ProduceError};
 use crate::partition::leading::append_queue::{PendingAppend, RequiredAcks, WrittenAppend};
-use crate::partition::role::Standing;
 use crate::traffic::TopicCount;
 
 /// Who drains a queue.
@@ -145,16 +144,6 @@ impl Partition {
 
         // A caller that queued a batch while the lock was held did not wait for it, so check again after unlocking.
         !self.appends.is_empty()
-    }
-
-    /// Whether producers may be retrying batches that the log does not get to see, for lack of a leader, of in-sync
-    /// replicas or of space.
-    pub(crate) fn keeps_producers_waiting(&self) -> bool {
-        let lacks_replicas = match self.leader_state() {
-            Some(state) => state.isr().len() < state.effective_min_insync_replicas(),
-            None => self.standing() != Standing::Follower,
-        };
-        lacks_replicas || self.refusal_for_space().is_some()
     }
 
     fn append(&self, log: &mut PartitionLog, mut pending: Vec<PendingAppend>) {
@@ -302,7 +291,7 @@ impl Partition {
 
     /// Why records of producers are refused, if they are. Records of internal topics are accepted as long as there is
     /// any room.
-    fn refusal_for_space(&self) -> Option<ProduceError> {
+    pub(crate) fn refusal_for_space(&self) -> Option<ProduceError> {
         let is_refused =
             self.directory().is_almost_full() && !self.topic_partition().topic.is_internal();
         is_refused.then(|| ProduceError::NoSpace(self.directory().refusal().into()))

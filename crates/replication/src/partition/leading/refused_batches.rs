@@ -25,7 +25,6 @@ use tokio::time::Instant;
 use crate::partition::Partition;
 use crate::partition::leading::append_completion::ProduceError;
 use crate::partition::leading::append_queue::PendingAppend;
-use crate::replica_manager::ReplicaManager;
 
 /// How long a refused batch is awaited: twice the default `request.timeout.ms`.
 const AWAITED_MAX: Duration = Duration::from_secs(60);
@@ -81,10 +80,21 @@ fn error_for_later_batches(error: ErrorCode) -> Option<ErrorCode> {
 
 /// The batch of a producer that was refused last.
 #[derive(Debug)]
-struct Refusal {
+pub(crate) struct Refusal {
     batch: BatchSequence,
     error: ErrorCode,
     at: Instant,
+}
+
+impl Refusal {
+    /// Returns `None` unless the error is transient and the producer idempotent.
+    pub(crate) fn of(batch: Option<BatchSequence>, error: ErrorCode) -> Option<Self> {
+        Some(Self {
+            batch: batch?,
+            error: error_for_later_batches(error)?,
+            at: Instant::now(),
+        })
+    }
 }
 
 /// A topic, the index of a partition, and a producer id.
@@ -108,26 +118,13 @@ impl RefusedBatches {
         }
     }
 
-    fn note(
-        &mut self,
-        topic: RequestedTopic,
-        index: PartitionIndex,
-        batch: BatchSequence,
-        error: ErrorCode,
-    ) {
+    pub(crate) fn note(&mut self, topic: RequestedTopic, index: PartitionIndex, refusal: Refusal) {
         let now = Instant::now();
         self.expire(now);
 
-        let key = (topic, index, batch.producer_id);
+        let key = (topic, index, refusal.batch.producer_id);
         if self.refusals.len() < REFUSALS_MAX || self.refusals.contains_key(&key) {
-            self.refusals.insert(
-                key,
-                Refusal {
-                    batch,
-                    error,
-                    at: now,
-                },
-            );
+            self.refusals.insert(key, refusal);
         } else if self
             .warned_at
             .is_none_or(|warned_at| now - warned_at >= AWAITED_MAX)
@@ -168,42 +165,6 @@ impl RefusedBatches {
     }
 }
 
-impl ReplicaManager {
-    /// Remembers that a batch has got `error` because this broker does not host its partition, so that later batches
-    /// of its producer wait for it. Does nothing unless the error is transient and the producer idempotent.
-    pub fn note_refusal(
-        &self,
-        topic: RequestedTopic,
-        index: PartitionIndex,
-        header: &BatchHeader,
-        error: ErrorCode,
-    ) {
-        let (Some(batch), Some(error)) =
-            (BatchSequence::of(header), error_for_later_batches(error))
-        else {
-            return;
-        };
-
-        // An invalid name may be very long, and never gets a partition.
-        if matches!(&topic, RequestedTopic::Name(name) if name.validate().is_err()) {
-            return;
-        }
-
-        self.refused_batches()
-            .lock()
-            .note(topic.clone(), index, batch, error);
-
-        // A partition looks for refusals at its first append, which may have happened just now.
-        let hosted = match topic {
-            RequestedTopic::Id(id) => self.topic_by_id(id),
-            RequestedTopic::Name(name) => self.topic(&name),
-        };
-        if let Some(partition) = hosted.as_ref().and_then(|topic| topic.partition(index)) {
-            partition.may_have_refusals.store(true, Ordering::Release);
-        }
-    }
-}
-
 impl Partition {
     /// Remembers that a batch has got `error`, so that later batches of its producer wait for it. Does nothing unless
     /// the error is transient and the producer idempotent.
@@ -212,17 +173,17 @@ impl Partition {
     }
 
     pub(crate) fn note_failure(&self, batch: Option<BatchSequence>, error: ErrorCode) {
-        let (Some(batch), Some(error)) = (batch, error_for_later_batches(error)) else {
+        let Some(refusal) = Refusal::of(batch, error) else {
             return;
         };
 
         let mut refused = self.shared.refused_batches.lock();
-        refused.note(
-            RequestedTopic::Id(self.topic_id()),
-            self.index(),
-            batch,
-            error,
-        );
+        refused.note(RequestedTopic::Id(self.topic_id()), self.index(), refusal);
+        self.expect_refusals();
+    }
+
+    /// Makes the next append look for the refused batches of this partition.
+    pub(crate) fn expect_refusals(&self) {
         self.may_have_refusals.store(true, Ordering::Release);
     }
 

@@ -16,6 +16,7 @@ use crate::partition::leading::idle_partitions::IdlePartitions;
 use crate::partition::{Partition, PartitionKey};
 use crate::replicating::fetch_session::FetchSession;
 use crate::replicating::throttle::Throttle;
+use crate::traffic::rate_limit::RateLimit;
 
 /// The partitions that the next request leaves out, and when to look at them again.
 #[derive(Default)]
@@ -213,7 +214,7 @@ impl FetchPlan {
         }
 
         if position.destination == Destination::Resync
-            && let Some(until) = partition.resync_blocked_until()
+            && let Some(until) = partition.resync_limit().and_then(RateLimit::blocked_until)
         {
             self.next = earliest(self.next, until);
             return None;
