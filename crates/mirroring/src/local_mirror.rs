@@ -47,10 +47,8 @@ impl LocalBroker {
 
     /// The progress of a partition. `None` unless this broker leads it.
     pub(crate) fn progress(&self, (topic, index): PartitionKey) -> Option<MirrorProgress> {
-        self.replicas
-            .topic_by_id(topic)?
-            .partition(index)?
-            .mirror_progress()
+        let hosted = self.replicas.topic_by_id(topic)?;
+        MirrorProgress::of(hosted.partition(index)?)
     }
 
     /// Returns the first published metadata that meets a condition.

@@ -103,7 +103,6 @@ pub(crate) struct DirectoryMoves {
     pool: Arc<dyn Offload>,
     /// `replica.alter.log.dirs.io.max.bytes.per.second`
     pub(crate) limit: RateLimit,
-
     is_stopped: AtomicBool,
     /// How many replicas move at a time: one for each directory, as in Kafka.
     slots: Arc<Semaphore>,
@@ -125,7 +124,6 @@ impl DirectoryMoves {
             replicas: Arc::clone(replicas),
             pool: replicas.environment().offload.pool("moves", directories),
             limit,
-
             is_stopped: AtomicBool::new(false),
             slots: Arc::new(Semaphore::new(directories.max(1))),
             tasks: Mutex::default(),

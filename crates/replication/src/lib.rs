@@ -31,7 +31,7 @@
 //! # Repair
 //! Checks read the segments in the background, and at once after a failed read. A replica gets its damaged records back
 //! from the other replicas or from the bucket; a compacted log is copied as a whole. What none of them has is named in
-//! a [`DamageReport`], and is given up when an operator decides so ([`Partition::accept_loss`]).
+//! a [`DamageReport`], and is given up when an operator decides so ([`ReplicaManager::accept_loss`]).
 //!
 //! # What the crate does not do
 //! It opens no socket and handles no client's request: the broker does both. It reaches neither the bucket nor the
@@ -39,15 +39,20 @@
 //! module may call the methods of a log that remove records, which `clippy.toml` enforces.
 //!
 //! # Modules
-//! | Module | Job |
-//! | --- | --- |
-//! | `completeness` | pure: the state of a log that may lack records, and what its replica does |
-//! | `partition` | one replica: its role, its offsets and its flushes. Only this module has the log and the role |
-//! | `leading`, `following` | appends, commits and the ISR; the fetchers, truncation and resyncs |
-//! | `removal`, `repair` | the gate, compaction and what is set aside; checks and repairs |
-//! | `replica_manager`, `hosting`, `maintenance` | all partitions; how they follow the metadata; the periodic jobs |
-//! | `directories` | the log directories: their checkpoints, threads and free space, and moves between them |
-//! | `clocks`, `traffic`, `peers` | the comparison of the brokers' clocks; counts and throttles; requests to others |
+//! They lie on three floors. Each module uses only those before it here, and adds no methods to their types, which
+//! `tests/floors.rs` checks. Only `partition` can lock a log.
+//!
+//! | Floor | Module | Job |
+//! | --- | --- | --- |
+//! | | `completeness` | pure: the state of a log that may lack records, and what its replica does |
+//! | | `peers`, `traffic`, `clocks` | requests to others; counts and rates; the comparison of the brokers' clocks |
+//! | 1 | `directories` | a log directory: its threads, free space and checkpoint files, and what it sets aside |
+//! | 2 | `partition` | one replica: its log, its roles, its offsets, its flushes and its gate |
+//! | 3 | `replicas` | the list of all replicas, and their checkpoints |
+//! | 3 | `compaction`, `directory_moves`, `repair` | background work on the logs, each with its own state |
+//! | 3 | `replicating` | the fetchers, the throttles, and the changes of the ISR |
+//! | 3 | `hosting` | how the replicas follow the metadata |
+//! | 3 | `replica_manager` | what the broker calls, the periodic jobs, and the shutdown |
 
 mod clocks;
 mod compaction;
@@ -85,9 +90,9 @@ pub use partition::leading::leader_state::{
 pub use partition::leading::record_deletion::DeleteRecordsError;
 pub use partition::leading::record_source::ReadOnly;
 pub use partition::leading::refused_batches::RequestedTopic;
-pub use partition::mirroring::{MirrorError, MirrorPosition, MirrorProgress};
+pub use partition::mirroring::{MirrorError, MirrorPosition, MirrorProgress, MirrorWriter};
 pub use partition::removal::{ForbiddenRemoval, Removal, RemovalError};
-pub use partition::restoring::RestoredStart;
+pub use partition::restoring::{Restore, RestoredStart};
 pub use partition::{Partition, PartitionError, PartitionKey};
 pub use peers::{PeerError, Peers};
 pub use repair::RepairSettings;

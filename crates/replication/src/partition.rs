@@ -1,30 +1,30 @@
-//! One partition hosted by this broker: its log, its role, the offsets that may be read, and the waiting requests.
+//! The middle floor: one partition hosted by this broker, with its log, its role, its gate, and the waiting requests.
 //!
-//! The log and the role are private to this module. Others lock the log ([`Partition::lock_log`]), and see only the
-//! state of the role that they work for (`role`). Other crates get named operations (`tiering`, `restoring`,
-//! `mirroring`).
+//! The log and the role are private to this module and its submodules. All other code calls named operations: those of
+//! a follower (`following`), a mirror (`mirroring`) and a restore (`restoring`), and the steps of `compacting`,
+//! `damage`, `moving` and `tiering`.
 //!
-//! Other modules describe how appends reach the log (`appending`), when they are on disk (`flushing`), when they are
-//! committed (`committing`), who owns the offsets (`offsets`), and how records leave the log again (`removal`).
+//! Other submodules describe how appends reach the log and when they are committed (`leading`), when they are on disk
+//! (`flushing`), who owns the offsets (`offsets`), and how records leave the log again (`removal`).
 
 pub(crate) mod compacting;
 pub(crate) mod damage;
 pub(crate) mod evidence;
 pub(crate) mod fetch_waiters;
-pub(crate) mod flushing;
+mod flushing;
 pub(crate) mod following;
 pub(crate) mod leading;
 pub(crate) mod locked_log;
 pub(crate) mod mirroring;
 pub(crate) mod moving;
-pub(crate) mod offsets;
+mod offsets;
 pub(crate) mod opening;
 pub(crate) mod producers;
 pub(crate) mod removal;
 pub(crate) mod restoring;
 pub(crate) mod role;
 pub(crate) mod shared_state;
-pub(crate) mod tiering;
+mod tiering;
 
 use std::fmt::Display;
 use std::io;
@@ -33,25 +33,26 @@ use std::sync::{Arc, Weak};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use dohle_config::TopicConfig;
-use dohle_log::{LogReader, LogSlice, PartitionLog, ReadError, Waiting};
-use dohle_model::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
+use dohle_log::{LogReader, PartitionLog, ReadError};
+use dohle_model::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use dohle_protocol::ErrorCode;
 use dohle_seams::{Environment, Fault, with_path};
-use parking_lot::{Mutex, MutexGuard, RwLock};
+use parking_lot::Mutex;
 
-use self::evidence::OpeningEvidence;
 use self::locked_log::LockedLog;
 use self::offsets::PartitionOffsets;
 use self::role::Role;
 use crate::directories::hosted_directory::HostedDirectory;
+use crate::partition::evidence::Evidence;
 use crate::partition::fetch_waiters::{FetchWaiter, FetchWaiters};
 use crate::partition::flushing::Flushes;
-use crate::partition::leading::append_completion::ProduceError;
+use crate::partition::following::log_changes::LogChanges;
 use crate::partition::leading::append_queue::AppendQueue;
 use crate::partition::leading::leader_state::LeaderState;
+use crate::partition::leading::record_source::RecordSource;
 use crate::partition::opening::OpenedLog;
+use crate::partition::role::RoleLock;
 use crate::partition::shared_state::SharedState;
-use crate::replicating::replica_fetcher::LogChanges;
 use crate::traffic::TopicTraffic;
 
 /// A partition of a topic.
@@ -118,33 +119,32 @@ pub(crate) enum CloseReason {
 
 /// One partition hosted by this broker.
 pub struct Partition {
-    pub(crate) this: Weak<Self>,
+    this: Weak<Self>,
     topic_partition: TopicPartition,
-    pub(crate) environment: Arc<Environment>,
+    environment: Arc<Environment>,
     pub(crate) shared: Arc<SharedState>,
     /// The position of the current log directory. It changes under the log's lock.
     directory_at: AtomicU16,
     config: ArcSwap<TopicConfig>,
-    pub(crate) offsets: PartitionOffsets,
+    offsets: PartitionOffsets,
     traffic: Arc<TopicTraffic>,
     /// The log. Use [`Self::lock_log`] to wait for this lock.
     log: Mutex<PartitionLog>,
-    pub(crate) appends: AppendQueue,
+    appends: AppendQueue,
     /// Whether a pool is about to write the queued appends.
-    pub(crate) is_drain_queued: AtomicBool,
+    is_drain_queued: AtomicBool,
     /// Whether the broker may remember a refused batch of this partition. Otherwise, appends skip the lock for those.
-    pub(crate) may_have_refusals: AtomicBool,
+    may_have_refusals: AtomicBool,
     pub(crate) log_changes: LogChanges,
-    pub(crate) flushes: Flushes,
+    flushes: Flushes,
     /// A lock that is held while files are synced or a resync writes them, only by threads that may block.
-    pub(crate) flushing: Mutex<()>,
-    role: RwLock<Role>,
+    flushing: Mutex<()>,
+    role: RoleLock,
     /// Whether the leader has committed records that this follower lacks, according to its last response.
-    pub(crate) lags: AtomicBool,
+    lags: AtomicBool,
     /// Whether the partition has no other replica.
-    pub(crate) is_sole_replica: AtomicBool,
-    /// What the opening of the log has shown, until the replica leads or follows.
-    opening: ArcSwapOption<OpeningEvidence>,
+    is_sole_replica: AtomicBool,
+    evidence: Evidence,
     fetch_waiters: FetchWaiters,
     closed: ArcSwapOption<CloseReason>,
 }
@@ -195,10 +195,10 @@ impl Partition {
             log_changes: LogChanges::default(),
             flushes: Flushes::default(),
             flushing: Mutex::default(),
-            role: RwLock::new(Role::Idle),
+            role: RoleLock::idle(),
             lags: AtomicBool::new(true),
             is_sole_replica: AtomicBool::new(false),
-            opening: ArcSwapOption::empty(),
+            evidence: Evidence::default(),
             fetch_waiters: FetchWaiters::default(),
             closed: ArcSwapOption::empty(),
         })
@@ -277,6 +277,12 @@ impl Partition {
         self.role.read().leader().map(LeaderState::leading_since)
     }
 
+    /// Reads the state of the leader, if this broker leads. `read` must be brief, and must not use the partition's
+    /// locks.
+    pub fn with_leader<T>(&self, read: impl FnOnce(&LeaderState) -> T) -> Option<T> {
+        self.role.leader().map(|leader| read(&leader))
+    }
+
     /// Checks that this broker leads, and that the caller's leader epoch, if given, is the current one.
     ///
     /// # Errors
@@ -340,15 +346,6 @@ impl Partition {
         }
     }
 
-    /// Why an append is rejected, given that this broker does not lead.
-    pub(crate) fn why_not_appending(&self) -> ProduceError {
-        match self.closed.load().as_deref() {
-            Some(CloseReason::NotHosted) => ProduceError::NotHosted,
-            Some(CloseReason::Offline(reason)) => ProduceError::Storage(Arc::clone(reason)),
-            Some(CloseReason::Stopped) | None => ProduceError::NotLeader,
-        }
-    }
-
     /// Whether the partition no longer serves requests, for good.
     #[must_use]
     pub fn is_closed(&self) -> bool {
@@ -389,7 +386,7 @@ impl Partition {
 
     /// Takes the partition offline because a check of its offsets or of a removal has failed. Its files stay as they
     /// are, and the node goes on. The role must not be locked.
-    pub(crate) fn fail_check(&self, violation: &dyn Display) {
+    fn fail_check(&self, violation: &dyn Display) {
         tracing::error!(
             topic_partition = %self.topic_partition,
             %violation,
@@ -432,7 +429,14 @@ impl Partition {
             Some(end)
         };
 
-        self.mirror_epoch_start()
+        // The own epoch of a mirror is not listed in its log.
+        let of_mirror = self
+            .role
+            .leader()
+            .filter(|leader| leader.source == RecordSource::Mirror)
+            .map(|leader| leader.epoch_start());
+
+        of_mirror
             .or_else(logged)
             .is_some_and(|start| self.high_watermark() < start)
     }
@@ -504,49 +508,19 @@ impl Partition {
 
     /// Runs `act` on the log, then writes the appends queued in the meantime. Returns `None` if the partition is
     /// closed.
-    pub(crate) fn with_open_log<T>(&self, act: impl FnOnce(&mut PartitionLog) -> T) -> Option<T> {
+    fn with_open_log<T>(&self, act: impl FnOnce(&mut PartitionLog) -> T) -> Option<T> {
         let mut log = self.lock_log();
         (!self.is_closed()).then(|| act(&mut log))
     }
 
     /// Waits for the log. Appends that are queued while it is locked are written when the guard is dropped.
-    pub(crate) fn lock_log(&self) -> LockedLog<'_> {
+    fn lock_log(&self) -> LockedLog<'_> {
         LockedLog::new(self, self.log.lock())
-    }
-
-    /// Whether some thread is using the log at this moment.
-    pub(crate) fn is_log_locked(&self) -> bool {
-        self.log.is_locked()
-    }
-
-    /// Locks the log for the queued appends, unless another caller holds it: that one then writes them.
-    pub(crate) fn try_lock_for_appends(&self) -> Option<MutexGuard<'_, PartitionLog>> {
-        self.log.try_lock()
     }
 
     /// See [`PartitionLog::recovery_point`]. Blocks.
     pub(crate) fn recovery_point(&self) -> Offset {
         self.lock_log().recovery_point()
-    }
-
-    /// Reads records for a consumer, from the batch that contains `offset` up to the high watermark.
-    ///
-    /// # Errors
-    /// If this broker does not lead in the caller's epoch, or the offset is outside the log.
-    pub fn read(
-        &self,
-        offset: Offset,
-        current_leader_epoch: Option<LeaderEpoch>,
-        max_bytes: usize,
-        at_least_one_batch: bool,
-    ) -> Result<LogSlice, PartitionError> {
-        self.check_leadership(current_leader_epoch)?;
-
-        let end = self.high_watermark();
-        let read = self
-            .reader()
-            .read(offset, max_bytes, end, at_least_one_batch, Waiting::ForDisk);
-        read.map_err(|error| self.read_error(error))
     }
 
     /// Wakes `waiter` at every change here that a fetch may be waiting for.
@@ -559,33 +533,8 @@ impl Partition {
         self.fetch_waiters.deregister(waiter);
     }
 
-    /// Whether this broker leads and `broker` follows it.
-    #[must_use]
-    pub fn has_follower(&self, broker: BrokerId) -> bool {
-        self.role
-            .read()
-            .leader()
-            .is_some_and(|leader| leader.has_follower(broker))
-    }
-
-    /// Whether this broker leads and `broker` is in the ISR.
-    #[must_use]
-    pub fn has_in_sync(&self, broker: BrokerId) -> bool {
-        self.role
-            .read()
-            .leader()
-            .is_some_and(|leader| leader.isr().contains(&broker))
-    }
-
-    /// The follower among `brokers` from which a consumer can read from `offset` on. `None` if there is none, or if
-    /// this broker does not lead.
-    #[must_use]
-    pub fn nearest_replica(&self, brokers: &[BrokerId], offset: Offset) -> Option<BrokerId> {
-        self.role.read().leader()?.nearest_replica(brokers, offset)
-    }
-
     /// Wakes the fetches of followers, because the log has grown.
-    pub(crate) fn wake_followers(&self) {
+    fn wake_followers(&self) {
         self.fetch_waiters.wake_followers(self.key());
     }
 
@@ -596,7 +545,7 @@ impl Partition {
 
     /// Marks the partition in the fetch sessions in which it is idle, for a change that ends no other wait. Waking
     /// marks it, too. The role must not be locked.
-    pub(crate) fn mark(&self) {
+    fn mark(&self) {
         self.fetch_waiters.mark(self.key());
     }
 

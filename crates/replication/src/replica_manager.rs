@@ -130,7 +130,6 @@ impl ReplicaManager {
     ) -> Result<Arc<Self>, StartError> {
         let (failures, failed) = watch::channel(0);
         let environment = Arc::new(options.environment);
-
         let host = |directory| {
             HostedDirectory::new(
                 directory,

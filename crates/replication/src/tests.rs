@@ -22,7 +22,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_config::TopicConfig;
-use dohle_log::{LogDirectory, MetaProperties, OpenFiles, OpenOptions, PartitionLog};
+use dohle_log::{
+    LogDirectory, LogSlice, MetaProperties, OpenFiles, OpenOptions, PartitionLog, Waiting,
+};
 use dohle_model::{
     BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionEpoch, PartitionIndex, TopicId,
     TopicPartition, Uuid,
@@ -37,13 +39,14 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::directories::hosted_directory::HostedDirectory;
-use crate::partition::Partition;
 use crate::partition::leading::append_completion::{AppendCompletion, AppendResult};
 use crate::partition::leading::append_queue::RequiredAcks;
 use crate::partition::leading::leader_state::{FollowerFetch, LeaderState, Leadership};
+use crate::partition::locked_log::LockedLog;
 use crate::partition::opening::OpenedLog;
 use crate::partition::role::Election;
 use crate::partition::shared_state::SharedState;
+use crate::partition::{Partition, PartitionError};
 use crate::traffic::TopicTraffic;
 
 const DIRECTORY: &str = "/data";
@@ -219,9 +222,24 @@ pub(crate) async fn offloaded<T: Send + 'static>(
 
 /// Empties the log, whatever the role.
 pub(crate) fn restart_at(partition: &Partition, start: i64) {
-    let mut log = partition.lock_log();
+    let mut log = LockedLog::for_test(partition);
     log.restart_at(Offset(start), 0).unwrap();
     log.fit_high_watermark();
+}
+
+/// Reads committed records as the broker does for a consumer, from the batch that contains `offset` on.
+pub(crate) fn read(
+    partition: &Partition,
+    offset: Offset,
+    max_bytes: usize,
+) -> Result<LogSlice, PartitionError> {
+    partition.check_leadership(None)?;
+
+    let end = partition.high_watermark();
+    let read = partition
+        .reader()
+        .read(offset, max_bytes, end, true, Waiting::ForDisk);
+    read.map_err(|error| partition.read_error(error))
 }
 
 pub(crate) fn end(partition: &Partition) -> Offset {

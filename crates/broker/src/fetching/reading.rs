@@ -310,7 +310,9 @@ impl FetchOperation {
             let end = self.end(partition);
 
             // Whether a follower can serve the consumer changes without a mark.
-            let is_nearby_follower = |broker: &BrokerId| partition.has_follower(*broker);
+            let is_nearby_follower = |broker: &BrokerId| {
+                partition.with_leader(|leader| leader.has_follower(*broker)) == Some(true)
+            };
             if end.0 != target.position.offset || self.nearby.iter().any(is_nearby_follower) {
                 return None;
             }
@@ -470,7 +472,7 @@ impl FetchOperation {
         };
 
         if let Some(follower) = self.limits.follower
-            && !partition.has_follower(follower.id)
+            && partition.with_leader(|leader| leader.has_follower(follower.id)) != Some(true)
         {
             // If the follower sent an epoch, it may know of an assignment that this broker has not seen yet.
             return Err(known_epoch.map_or(PartitionError::NotLeader, |requested| {
@@ -527,7 +529,8 @@ impl FetchOperation {
         }
 
         if !self.nearby.is_empty()
-            && let Some(replica) = partition.nearest_replica(&self.nearby, offset)
+            && let Some(Some(replica)) =
+                partition.with_leader(|leader| leader.nearest_replica(&self.nearby, offset))
         {
             result.head.preferred_read_replica = Some(replica.0);
             result.is_urgent = true;
@@ -628,7 +631,7 @@ impl FetchOperation {
         };
         throttle.blocked_until().is_some()
             && throttle.covers(partition)
-            && !partition.has_in_sync(follower.id)
+            && partition.with_leader(|leader| leader.isr().contains(&follower.id)) != Some(true)
     }
 
     /// Counts the records of throttled replicas, which are about to be sent.

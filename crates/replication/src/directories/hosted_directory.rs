@@ -105,7 +105,6 @@ impl HostedDirectory {
         log_directory: LogDirectory,
         reserve_bytes_max: u64,
         changes: watch::Sender<usize>,
-
         offload: &dyn Offload,
     ) -> Arc<Self> {
         Arc::new(Self {

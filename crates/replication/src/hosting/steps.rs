@@ -151,9 +151,9 @@ impl Hosting {
             .leader_epoch()
             .is_some_and(|epoch| epoch.0 == image.leader_epoch.0 - 1);
         is_next_epoch
-            && image
-                .leader
-                .is_some_and(|leader| partition.has_in_sync(leader))
+            && image.leader.is_some_and(|leader| {
+                partition.with_leader(|own| own.isr().contains(&leader)) == Some(true)
+            })
             && self
                 .replicas
                 .newest_image()

@@ -55,7 +55,7 @@ impl<'a> RunningCompaction<'a> {
             return Ok(None);
         };
 
-        if let Some(leader) = partition.leader_state()
+        if let Some(leader) = partition.role.leader()
             && let Some(offset) = leader.deletes_needed_from(Instant::now())
         {
             compaction.retain_deletes_from(offset);

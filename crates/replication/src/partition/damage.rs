@@ -19,6 +19,7 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::partition::leading::append_completion::AppendCompletion;
 use crate::partition::leading::append_queue::RequiredAcks;
+use crate::partition::leading::appending::Appender;
 use crate::partition::removal::{Removal, RemovalError};
 use crate::partition::{Partition, PartitionError};
 
@@ -176,11 +177,11 @@ impl Partition {
     /// The offset below which this log's records are committed, and its leader epochs are those of the leader.
     pub(crate) fn confirmed_end(&self) -> Offset {
         // The role stays locked, because the high watermark of another one would say nothing about these epochs.
-        if let Some(_leader) = self.leader_state() {
+        if let Some(_leader) = self.role.leader() {
             return self.high_watermark();
         }
 
-        match self.follower_state() {
+        match self.role.follower() {
             Some(follower) if follower.is_compared_with_leader() => self.high_watermark(),
             Some(_) | None => Offset(0),
         }
@@ -195,7 +196,8 @@ impl Partition {
             .iter()
             .any(|damage| damage.kind == DamageKind::LostEnd);
         let is_compared = self
-            .follower_state()
+            .role
+            .follower()
             .is_some_and(|it| it.is_compared_with_leader());
         if has_lost_end && is_compared && !self.lags() {
             match log.forget_lost_end() {
@@ -308,5 +310,5 @@ fn append_placeholder(partition: &Partition) {
         0,
         None,
     );
-    partition.drain_appends_of_others();
+    Appender::for_others(partition).drain();
 }

@@ -65,7 +65,7 @@ impl Default for Flushes {
 impl Flushes {
     /// Holds back what is about to be written from `start` on, until [`Self::end_writing`] decides. Both are called
     /// under the log's lock.
-    pub(crate) fn begin_writing(&self, start: Offset) {
+    fn begin_writing(&self, start: Offset) {
         let mut state = self.0.lock();
         // Records that are held back already also hold back the later ones.
         if state.held_from == NOWHERE {
@@ -86,7 +86,7 @@ impl Flushes {
     }
 
     /// One past the last record that is on disk as far as required, in a log that ends at `end`.
-    pub(crate) fn settled_end(&self, end: Offset) -> Offset {
+    pub(super) fn settled_end(&self, end: Offset) -> Offset {
         end.min(self.0.lock().held_from)
     }
 
@@ -107,7 +107,7 @@ impl Flushes {
     }
 
     /// Applies that the log ends at `end` now, and all later records are gone. To be called under the log's lock.
-    pub(crate) fn on_truncated(&self, end: Offset) {
+    pub(super) fn on_truncated(&self, end: Offset) {
         let mut state = self.0.lock();
         state.held_until = state.held_until.min(end);
         if state.held_from >= state.held_until {
@@ -203,8 +203,10 @@ impl Partition {
 
     /// Flushes the log without making anyone wait. If a flush is queued already, it serves this request, too.
     pub(crate) fn flush_in_background(&self) {
-        if self.flushes.request() {
-            self.queue_flush();
+        if self.flushes.request()
+            && let Some(this) = self.this.upgrade()
+        {
+            BackgroundFlush(this).queue();
         }
     }
 
@@ -233,64 +235,9 @@ impl Partition {
         if log.take_rolled() || needs_flush {
             self.flush_in_background();
         }
-        self.write_back_in_background(log);
+        write_back_in_background(self, log);
 
         written
-    }
-
-    /// Starts the writeback of what appends have finished, if there is any. A disk that is only slow at this does not
-    /// count as stalled, because no record waits for it.
-    fn write_back_in_background(&self, log: &mut PartitionLog) {
-        let Some(writeback) = log.take_writeback() else {
-            return;
-        };
-
-        let this = self.this.clone();
-        let run = move || {
-            if let Err(error) = writeback.run()
-                && let Some(this) = this.upgrade()
-            {
-                this.fail(&error);
-            }
-        };
-
-        let pool = &self.directory().pools().writebacks;
-        pool.spawn_optional(Box::new(run));
-    }
-
-    fn queue_flush(&self) {
-        if let Some(this) = self.this.upgrade() {
-            self.directory()
-                .pools()
-                .flushes
-                .spawn(Box::new(move || this.run_flush()));
-        }
-    }
-
-    fn run_flush(self: &Arc<Self>) {
-        self.flushes.begin();
-
-        match self.flush_log() {
-            // The records are in the log, and must not be committed before they are on disk.
-            Err(error) if Fault::of(&error) == Fault::Shortage && !self.is_closed() => {
-                let this = Arc::clone(self);
-                self.environment.control_runtime.spawn(async move {
-                    tokio::time::sleep(SHORTAGE_DELAY).await;
-                    this.queue_flush();
-                });
-            }
-            // Others may use the thread before the next one. Any other error has closed the partition.
-            _ => {
-                // A flush covers nothing if the log was truncated meanwhile.
-                if self.reader().unflushed_offset().is_some() {
-                    self.flushes.request();
-                }
-
-                if !self.is_closed() && self.flushes.end() {
-                    self.queue_flush();
-                }
-            }
-        }
     }
 
     /// Whether records that this follower has copied have to reach the disk before it reports them to the leader.
@@ -299,6 +246,63 @@ impl Partition {
         // After a failed flush, the partition is closed and nothing settles any more.
         !self.is_closed() && self.flushes.settled_end(end) < end
     }
+}
+
+/// The one flush of a partition that is queued or running. It goes on for as long as further ones are wanted.
+struct BackgroundFlush(Arc<Partition>);
+
+impl BackgroundFlush {
+    fn queue(self) {
+        let pool = Arc::clone(&self.0.directory().pools().flushes);
+        pool.spawn(Box::new(move || self.run()));
+    }
+
+    fn run(self) {
+        let partition = &self.0;
+        partition.flushes.begin();
+
+        match partition.flush_log() {
+            // The records are in the log, and must not be committed before they are on disk.
+            Err(error) if Fault::of(&error) == Fault::Shortage && !partition.is_closed() => {
+                let runtime = partition.environment.control_runtime.clone();
+                runtime.spawn(async move {
+                    tokio::time::sleep(SHORTAGE_DELAY).await;
+                    self.queue();
+                });
+            }
+            // Others may use the thread before the next one. Any other error has closed the partition.
+            _ => {
+                // A flush covers nothing if the log was truncated meanwhile.
+                if partition.reader().unflushed_offset().is_some() {
+                    partition.flushes.request();
+                }
+
+                if !partition.is_closed() && partition.flushes.end() {
+                    self.queue();
+                }
+            }
+        }
+    }
+}
+
+/// Starts the writeback of what appends have finished, if there is any. A disk that is only slow at this does not
+/// count as stalled, because no record waits for it.
+fn write_back_in_background(partition: &Partition, log: &mut PartitionLog) {
+    let Some(writeback) = log.take_writeback() else {
+        return;
+    };
+
+    let this = partition.this.clone();
+    let run = move || {
+        if let Err(error) = writeback.run()
+            && let Some(this) = this.upgrade()
+        {
+            this.fail(&error);
+        }
+    };
+
+    let pool = &partition.directory().pools().writebacks;
+    pool.spawn_optional(Box::new(run));
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! A partition as a follower: the position from which it fetches, and how it applies the leader's responses.
 
+pub(crate) mod log_changes;
 pub(crate) mod resync;
 
 use std::io;
@@ -8,14 +9,16 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dohle_log::{FollowError, PartitionLog, batch_headers, has_gap, shows_compaction};
+use dohle_log::{
+    FollowError, LogState, PartitionLog, UnconfirmedBatch, batch_headers, has_gap, shows_compaction,
+};
 use dohle_model::{BrokerId, LeaderEpoch, Offset};
 use tokio::time::Instant;
 
 use crate::partition::Partition;
 use crate::partition::following::resync::{DeleteRetention, FetchRound, GapLease, Resync};
 use crate::partition::locked_log::LockedLog;
-use crate::partition::removal::{Removal, RemovalError};
+use crate::partition::removal::{Removal, RemovalError, retention};
 use crate::traffic::TopicCount;
 
 /// The leader that a partition follows.
@@ -100,10 +103,10 @@ pub(crate) enum FollowingError {
     /// The log could not be changed.
     #[error(transparent)]
     Append(#[from] FollowError),
-    /// The log is unchanged, and [`Partition::append_or_adopt_start`] has to follow.
+    /// The log is unchanged, and [`Follower::append_or_adopt_start`] has to follow.
     #[error("the leader has deleted the records with which the end of this log could be compared")]
     UncomparableEnd,
-    /// The log is unchanged, and [`Partition::append_or_adopt_start`] has to follow.
+    /// The log is unchanged, and [`Follower::append_or_adopt_start`] has to follow.
     #[error("the log of the new leader begins after segments of this one")]
     UnexplainedStart,
     /// The disk cannot hold the old log and its new copy.
@@ -146,7 +149,6 @@ impl LeaderBounds {
 /// The answer of a leader for one partition, without an error.
 #[derive(Clone, Debug)]
 pub(crate) struct FetchedRecords {
-    pub(crate) leader_epoch: LeaderEpoch,
     /// The offset in the request.
     pub(crate) offset: Offset,
     /// When the request was sent.
@@ -159,7 +161,8 @@ impl Partition {
     /// The position of this replica, or `None` if it is not a follower.
     pub(crate) fn follower_position(&self) -> Option<FollowerPosition> {
         let (followed, resync, compares_last_batch) = self
-            .follower_state()
+            .role
+            .follower()
             .map(|it| (it.followed, it.resync.clone(), it.compares_last_batch))?;
 
         // Once tiering is off, the leader must not send consumers here for what was in the bucket.
@@ -199,58 +202,76 @@ impl Partition {
         self.lags.load(Ordering::Relaxed)
     }
 
-    /// Runs `act` on the log if this replica still follows in `leader_epoch`.
-    pub(crate) fn as_follower<T>(
+    /// Whether the topic is compacted, or this log still has records from the time when it was.
+    pub(crate) fn is_compacted(&self) -> bool {
+        self.config().cleanup_policy.compact
+            || self.reader().cleaned_end() > self.reader().local_log_start_offset()
+    }
+}
+
+/// A replica as the follower of one leader epoch. Each change fails with [`FollowingError::Overtaken`] once that epoch
+/// has ended, so no late response reaches the log of a later one.
+#[derive(Clone, Copy)]
+pub(crate) struct Follower<'a> {
+    partition: &'a Partition,
+    leader_epoch: LeaderEpoch,
+}
+
+impl<'a> Follower<'a> {
+    pub(crate) fn new(partition: &'a Partition, leader_epoch: LeaderEpoch) -> Self {
+        Self {
+            partition,
+            leader_epoch,
+        }
+    }
+
+    /// Runs `act` on the log if this replica still follows in the leader epoch.
+    fn change_log<T>(
         &self,
-        leader_epoch: LeaderEpoch,
         act: impl FnOnce(&mut LockedLog<'_>) -> Result<T, FollowingError>,
     ) -> Result<T, FollowingError> {
-        let mut log = self.lock_log();
+        let mut log = self.partition.lock_log();
         // The log's lock keeps this replica from leading or following another leader until `act` has finished.
-        let followed_epoch = self.followed().map(|it| it.leader_epoch);
-        let result = if followed_epoch == Some(leader_epoch) {
+        let followed_epoch = self.partition.followed().map(|it| it.leader_epoch);
+        let result = if followed_epoch == Some(self.leader_epoch) {
             act(&mut log)
         } else {
             Err(FollowingError::Overtaken)
         };
 
         // A response may have asked for a flush even if its records are refused, as those of a former leader are.
-        if self.reader().unflushed_offset().is_some() {
-            self.flush_in_background();
+        if self.partition.reader().unflushed_offset().is_some() {
+            self.partition.flush_in_background();
         }
 
-        self.mark();
+        self.partition.mark();
         if let Err(FollowingError::Append(FollowError::Storage(error))) = &result {
-            self.fail(error);
+            self.partition.fail(error);
         }
 
         result
     }
 
     /// Appends records from the leader. Also adopts the leader's log start offset, and its high watermark up to the end
-    /// of this log. If the topic requires the records to be on disk, [`Self::awaits_flush`] holds until they are.
-    /// Begins a resync instead if compaction may have made this log miss a tombstone or a marker.
-    pub(crate) fn append_as_follower(
-        &self,
-        fetched: &FetchedRecords,
-    ) -> Result<(), FollowingError> {
+    /// of this log. If the topic requires the records to be on disk, [`Partition::awaits_flush`] holds until they
+    /// are. Begins a resync instead if compaction may have made this log miss a tombstone or a marker.
+    pub(crate) fn append(&self, fetched: &FetchedRecords) -> Result<(), FollowingError> {
         let FetchedRecords {
-            leader_epoch,
             ref records,
             bounds,
             ..
         } = *fetched;
 
-        let now_ms = self.environment.clock.now_ms();
-        self.as_follower(leader_epoch, |log| {
+        let now_ms = self.partition.environment.clock.now_ms();
+        self.change_log(|log| {
             // A response without records usually writes nothing, and must not be mistaken for progress of the disk.
-            let _operation = (!records.is_empty()).then(|| self.directory().operation());
+            let _operation = (!records.is_empty()).then(|| self.partition.directory().operation());
 
-            let start = self.reader().log_end_offset();
+            let start = self.partition.reader().log_end_offset();
             self.check_against_leader_start(log, bounds.log_start_offset)?;
 
             if self.may_lack_start_of_leader(bounds.log_start_offset) {
-                self.lags.store(true, Ordering::Relaxed);
+                self.partition.lags.store(true, Ordering::Relaxed);
                 self.begin_resync(
                     log,
                     bounds.log_start_offset..start,
@@ -264,7 +285,7 @@ impl Partition {
             if has_gap && !self.is_known_as_compacted(records) {
                 self.warn_of_unexplained_gap();
             } else if !may_append {
-                self.lags.store(true, Ordering::Relaxed);
+                self.partition.lags.store(true, Ordering::Relaxed);
                 let offsets = bounds.log_start_offset..start.plus(1);
                 self.begin_resync(
                     log,
@@ -282,7 +303,7 @@ impl Partition {
                     .map(|first| LeaderEpoch(first.partition_leader_epoch));
                 match first_epoch {
                     None => return Ok(()),
-                    epoch if epoch > self.reader().latest_epoch() => {
+                    epoch if epoch > self.partition.reader().latest_epoch() => {
                         self.set_compares_last_batch(true);
                         return Ok(());
                     }
@@ -290,10 +311,10 @@ impl Partition {
                 }
             }
 
-            let appended = self.write_records(log, now_ms, |log| {
+            let appended = self.partition.write_records(log, now_ms, |log| {
                 let appended = self.append_fetched(log, fetched, now_ms);
                 // The records are confirmed even if some of them were refused.
-                self.reader().confirm();
+                self.partition.reader().confirm();
                 appended
             });
 
@@ -304,7 +325,7 @@ impl Partition {
             appended?;
 
             // Otherwise the next fetch is out of range, and what this log then gives up is set aside.
-            if bounds.log_start_offset <= self.reader().log_end_offset() {
+            if bounds.log_start_offset <= self.partition.reader().log_end_offset() {
                 self.follow_start(log, bounds.log_start_offset)?;
             }
 
@@ -315,53 +336,47 @@ impl Partition {
 
     /// Adopts the log start offset of the leader, up to the end of this log. The segments before it go without waiting
     /// for the next check of the retention, because the disk may be filling up.
-    pub(crate) fn follow_start(
-        &self,
-        log: &mut LockedLog<'_>,
-        start: Offset,
-    ) -> Result<(), FollowingError> {
-        if start <= self.reader().log_start_offset() {
+    fn follow_start(&self, log: &mut LockedLog<'_>, start: Offset) -> Result<(), FollowingError> {
+        if start <= self.partition.reader().log_start_offset() {
             return Ok(());
         }
 
         let may_free_segment =
-            log.would_lose_segment_at(start) || start >= self.reader().log_end_offset();
+            log.would_lose_segment_at(start) || start >= self.partition.reader().log_end_offset();
         log.remove(Removal::LeaderStart { start })?;
 
         // A resync sets its old log aside as a whole.
-        if may_free_segment && !self.is_resyncing() {
-            self.apply_retention_in_background();
+        if may_free_segment && !self.partition.is_resyncing() {
+            retention::apply_in_background(self.partition);
         }
 
         Ok(())
     }
 
-    /// Like [`Self::append_as_follower`], and gives up what lies before the start of a new leader's log. Blocks.
+    /// Like [`Self::append`], and gives up what lies before the start of a new leader's log. Blocks.
     pub(crate) fn append_or_adopt_start(
         &self,
         fetched: &FetchedRecords,
     ) -> Result<(), FollowingError> {
-        let leader_epoch = fetched.leader_epoch;
         let start = fetched.bounds.log_start_offset;
 
         let appended = self
+            .partition
             .environment
             .workers
-            .measure(|| self.append_as_follower(fetched));
+            .measure(|| self.append(fetched));
         match appended {
-            Err(FollowingError::UncomparableEnd) => self.restart_as_follower(leader_epoch, start),
+            Err(FollowingError::UncomparableEnd) => self.restart(start),
             Err(FollowingError::UnexplainedStart) => {
-                self.as_follower(leader_epoch, |log| {
-                    Ok(log.remove(Removal::NewLeaderStart { start })?)
-                })?;
-                self.append_as_follower(fetched)
+                self.change_log(|log| Ok(log.remove(Removal::NewLeaderStart { start })?))?;
+                self.append(fetched)
             }
             done => done,
         }
     }
 
     /// Appends the records to the log of this partition, or to its new copy.
-    pub(crate) fn append_fetched(
+    fn append_fetched(
         &self,
         log: &mut PartitionLog,
         fetched: &FetchedRecords,
@@ -371,11 +386,12 @@ impl Partition {
             return Ok(());
         }
 
-        let appended = log.append_as_follower(&fetched.records, fetched.leader_epoch, now_ms);
+        let appended = log.append_as_follower(&fetched.records, self.leader_epoch, now_ms);
         log.limit_followed_producers(fetched.offset, fetched.bounds.high_watermark, now_ms);
 
         appended.inspect(|()| {
-            self.traffic()
+            self.partition
+                .traffic()
                 .add(TopicCount::ReplicationBytesIn, fetched.records.len())
         })
     }
@@ -387,11 +403,11 @@ impl Partition {
     /// Such records would shape the producer state: a transaction could stay open for good, or a retried batch could
     /// be mistaken for a duplicate.
     fn has_uncomparable_end(&self, follower: &FollowerState, leader_start: Offset) -> bool {
-        let reader = self.reader();
+        let reader = self.partition.reader();
         let end = reader.log_end_offset();
         !follower.is_start_checked
             && end <= leader_start
-            && self.high_watermark() < end
+            && self.partition.high_watermark() < end
             && reader.latest_epoch() != Some(follower.followed.leader_epoch)
     }
 
@@ -399,12 +415,12 @@ impl Partition {
     /// divergence, so the leader may have new records there after an unclean election. As a leader, it would have them
     /// all deleted.
     fn may_lack_start_of_leader(&self, leader_start: Offset) -> bool {
-        let reader = self.reader();
+        let reader = self.partition.reader();
         leader_start < reader.log_start_offset()
             && reader.log_start_offset() == reader.log_end_offset()
             // The start of a tiered log follows the bucket.
             && !reader.was_tiered()
-            && self.followed().is_some_and(|it| !it.was_in_sync)
+            && self.partition.followed().is_some_and(|it| !it.was_in_sync)
     }
 
     /// Refuses the first response of a leader if this log has an uncomparable end, or segments below the leader's
@@ -416,19 +432,21 @@ impl Partition {
         leader_start: Offset,
     ) -> Result<(), FollowingError> {
         let is_checked = self
-            .follower_state()
+            .partition
+            .role
+            .follower()
             .is_none_or(|follower| follower.is_start_checked);
         if is_checked {
             return Ok(());
         }
 
-        if let Some(mut follower) = self.follower_state_mut() {
+        if let Some(mut follower) = self.partition.role.follower_mut() {
             if self.has_uncomparable_end(&follower, leader_start) {
                 return Err(FollowingError::UncomparableEnd);
             }
 
             // The start of a tiered log follows the bucket.
-            if log.would_lose_segment_at(leader_start) && !self.reader().was_tiered() {
+            if log.would_lose_segment_at(leader_start) && !self.partition.reader().was_tiered() {
                 return Err(FollowingError::UnexplainedStart);
             }
 
@@ -440,7 +458,7 @@ impl Partition {
 
     /// Whether the records have no gap, or one that cannot hide anything that this log needs. Updates the [`GapLease`].
     fn may_append(&self, fetched: &FetchedRecords, has_gap: bool) -> bool {
-        let reader = self.reader();
+        let reader = self.partition.reader();
         let end = reader.log_end_offset();
         if !has_gap && fetched.bounds.high_watermark <= end {
             // This is the path of every follower that is in sync.
@@ -451,7 +469,7 @@ impl Partition {
         let is_empty = reader.local_log_start_offset() == end
             && (!has_open_transaction || reader.has_remote_records());
 
-        let Some(mut follower) = self.follower_state_mut() else {
+        let Some(mut follower) = self.partition.role.follower_mut() else {
             return !has_gap;
         };
 
@@ -470,26 +488,20 @@ impl Partition {
     /// Whether anything shows that the topic is or was compacted. Without that, a gap may be a segment that the leader
     /// has lost, and of which this log has the last copy.
     fn is_known_as_compacted(&self, fetched_records: &[u8]) -> bool {
-        self.is_compacted() || shows_compaction(fetched_records)
-    }
-
-    /// Whether the topic is compacted, or this log still has records from the time when it was.
-    pub(crate) fn is_compacted(&self) -> bool {
-        self.config().cleanup_policy.compact
-            || self.reader().cleaned_end() > self.reader().local_log_start_offset()
+        self.partition.is_compacted() || shows_compaction(fetched_records)
     }
 
     /// Warns once in a leader epoch, because a topic that was once compacted may have many gaps.
     fn warn_of_unexplained_gap(&self) {
-        let Some(mut follower) = self.follower_state_mut() else {
+        let Some(mut follower) = self.partition.role.follower_mut() else {
             return;
         };
 
         if !std::mem::replace(&mut follower.has_warned_of_gap, true) {
             tracing::warn!(
-                topic_partition = %self.topic_partition(),
+                topic_partition = %self.partition.topic_partition(),
                 leader = %follower.followed.leader,
-                log_end_offset = self.reader().log_end_offset().0,
+                log_end_offset = self.partition.reader().log_end_offset().0,
                 "the leader's log has a gap, and the topic is not compacted; this replica keeps its records and continues \
                  after the gap. Unless the topic was once compacted, the leader has lost records: run `dohle recover \
                  check`"
@@ -497,9 +509,10 @@ impl Partition {
         }
     }
 
-    pub(crate) fn round(&self, followed: FollowedLeader, fetched: &FetchedRecords) -> FetchRound {
-        let fixed =
-            Duration::from_millis(u64::try_from(self.config().delete_retention_ms).unwrap_or(0));
+    fn round(&self, followed: FollowedLeader, fetched: &FetchedRecords) -> FetchRound {
+        let fixed = Duration::from_millis(
+            u64::try_from(self.partition.config().delete_retention_ms).unwrap_or(0),
+        );
         FetchRound {
             retention: if followed.retains_deletes {
                 DeleteRetention::WhileFetching
@@ -515,12 +528,16 @@ impl Partition {
 
     /// Whether the topic is compacted, and this replica does not know that its last batch was committed.
     fn has_uncommitted_compacted_end(&self) -> bool {
-        let committed_end = self.high_watermark().max(self.reader().cleaned_end());
-        committed_end < self.reader().log_end_offset() && self.config().cleanup_policy.compact
+        let committed_end = self
+            .partition
+            .high_watermark()
+            .max(self.partition.reader().cleaned_end());
+        committed_end < self.partition.reader().log_end_offset()
+            && self.partition.config().cleanup_policy.compact
     }
 
     fn set_compares_last_batch(&self, compares: bool) {
-        if let Some(mut follower) = self.follower_state_mut() {
+        if let Some(mut follower) = self.partition.role.follower_mut() {
             follower.compares_last_batch = compares;
         }
     }
@@ -536,14 +553,14 @@ impl Partition {
             return Ok(());
         };
 
-        self.as_follower(fetched.leader_epoch, |log| {
-            let end = self.reader().log_end_offset();
+        self.change_log(|log| {
+            let end = self.partition.reader().log_end_offset();
             let last_offset = end.plus(-1);
             self.set_compares_last_batch(false);
 
             // Only one leader writes in an epoch, so an offset and an epoch identify a batch.
             let has_same_offset = Offset(leaders.last_offset()) == last_offset;
-            let has_same_epoch = self.reader().leader_epoch_at(last_offset)
+            let has_same_epoch = self.partition.reader().leader_epoch_at(last_offset)
                 == Some(LeaderEpoch(leaders.partition_leader_epoch));
             if has_same_offset && has_same_epoch {
                 self.follow_high_watermark(log, fetched.bounds.high_watermark);
@@ -563,14 +580,13 @@ impl Partition {
     /// Removes the records that the leader does not have, given that `epoch` ends at `end` in the leader's log. Blocks.
     pub(crate) fn truncate_to_leader(
         &self,
-        leader_epoch: LeaderEpoch,
         (epoch, end): (LeaderEpoch, Offset),
         leader_start: Offset,
     ) -> Result<(), FollowingError> {
-        let reader = self.reader();
+        let reader = self.partition.reader();
         let before = reader.log_end_offset();
 
-        self.truncate_as_follower(leader_epoch, || {
+        self.truncate(|| {
             let common_end = match reader.end_offset_for_epoch(epoch) {
                 Some((own_epoch, own_end)) if own_epoch == epoch => end.min(own_end),
                 // This log has no records of that epoch. Everything after the preceding epoch may differ.
@@ -581,8 +597,8 @@ impl Partition {
             // If nothing remains, the divergence may begin among the records that this log has deleted. Its start and
             // its open transactions would then be those of another history. But only committed records are deleted,
             // and the leader of an in-sync replica has all of them.
-            let was_in_sync = self.followed().is_some_and(|it| it.was_in_sync);
-            let shares_committed = was_in_sync && common_end >= self.high_watermark();
+            let was_in_sync = self.partition.followed().is_some_and(|it| it.was_in_sync);
+            let shares_committed = was_in_sync && common_end >= self.partition.high_watermark();
             let may_diverge_earlier = common_end <= reader.log_start_offset() && !shares_committed;
             if may_diverge_earlier {
                 common_end.min(leader_start)
@@ -593,32 +609,30 @@ impl Partition {
 
         // The divergence may begin before the leader's start. This cannot wait for the next response, because Apache
         // Kafka leaves an idle partition out of it.
-        let after = self.reader().log_end_offset();
+        let after = self.partition.reader().log_end_offset();
         let has_only_deleted_records = Offset(0) < after && after < before && after <= leader_start;
         let is_uncomparable = self
-            .follower_state()
+            .partition
+            .role
+            .follower()
             .is_some_and(|it| self.has_uncomparable_end(&it, leader_start));
         if has_only_deleted_records || is_uncomparable {
-            self.restart_as_follower(leader_epoch, leader_start)?;
+            self.restart(leader_start)?;
         }
 
         Ok(())
     }
 
-    /// Truncates the log to `end` if this replica still follows in `leader_epoch`. Blocks.
-    pub(crate) fn truncate_as_follower(
-        &self,
-        leader_epoch: LeaderEpoch,
-        end: impl FnOnce() -> Offset,
-    ) -> Result<(), FollowingError> {
-        self.as_follower(leader_epoch, |log| {
+    /// Truncates the log to `end` if this replica still follows in the leader epoch. Blocks.
+    pub(crate) fn truncate(&self, end: impl FnOnce() -> Offset) -> Result<(), FollowingError> {
+        self.change_log(|log| {
             let end = end();
-            let was_compacted = end < self.reader().cleaned_end();
+            let was_compacted = end < self.partition.reader().cleaned_end();
             self.set_compares_last_batch(false);
             log.remove(Removal::Divergence { end })?;
 
-            let start = self.reader().log_start_offset();
-            if was_compacted && start < self.reader().log_end_offset() {
+            let start = self.partition.reader().log_start_offset();
+            if was_compacted && start < self.partition.reader().log_end_offset() {
                 self.begin_resync(
                     log,
                     start..start,
@@ -632,19 +646,15 @@ impl Partition {
 
     /// Sets the log aside, and continues with an empty one at `start`, the start of the leader's log, which is at or
     /// beyond the end of this one. Blocks.
-    pub(crate) fn restart_as_follower(
-        &self,
-        leader_epoch: LeaderEpoch,
-        start: Offset,
-    ) -> Result<(), FollowingError> {
-        self.as_follower(leader_epoch, |log| {
-            let before = self.reader().log_end_offset();
+    pub(crate) fn restart(&self, start: Offset) -> Result<(), FollowingError> {
+        self.change_log(|log| {
+            let before = self.partition.reader().log_end_offset();
             log.remove(Removal::BehindLeader { start })?;
-            self.cancel_resync(leader_epoch);
+            self.cancel_resync();
             self.set_compares_last_batch(false);
 
             tracing::info!(
-                topic_partition = %self.topic_partition(),
+                topic_partition = %self.partition.topic_partition(),
                 from = before.0,
                 to = start.0,
                 "the leader has deleted records that this log may lack; restarting at the start of the leader's log"
@@ -657,10 +667,34 @@ impl Partition {
     /// Advances the high watermark to the leader's, but not beyond the end of this log. It needs the log's lock: once
     /// this broker leads, the former leader's high watermark says nothing about this log.
     fn follow_high_watermark(&self, log: &mut LockedLog<'_>, leaders: Offset) {
-        let lags = leaders > self.reader().log_end_offset();
-        if self.lags.swap(lags, Ordering::Relaxed) && !lags {
-            self.directory().set_aside_records().request_review();
+        let lags = leaders > self.partition.reader().log_end_offset();
+        if self.partition.lags.swap(lags, Ordering::Relaxed) && !lags {
+            self.partition
+                .directory()
+                .set_aside_records()
+                .request_review();
         }
         log.follow_high_watermark(leaders);
+    }
+
+    /// Empties the log, and continues where the leader has local records. Blocks.
+    pub(crate) fn continue_after(&self, state: &LogState) -> Result<(), FollowingError> {
+        self.change_log(|log| {
+            self.cancel_resync();
+            Ok(log.continue_after(state)?)
+        })
+    }
+
+    /// Sets an unconfirmed last batch aside. This has to precede the first fetch: a raised offset would make that skip
+    /// records, and a raised epoch would hide a divergence. Blocks.
+    pub(super) fn give_up_last_batch(&self, batch: UnconfirmedBatch) {
+        tracing::info!(
+            topic_partition = %self.partition.topic_partition(),
+            offset = batch.previous_end.0,
+            "nothing confirms the offset or the leader epoch of the last batch; fetching it again"
+        );
+
+        // Already reported: a failure has taken the partition or its directory offline.
+        let _ = self.truncate(|| batch.previous_end);
     }
 }

@@ -9,6 +9,7 @@ use parking_lot::MutexGuard;
 use super::Partition;
 use super::offsets::Movement;
 use crate::directories::hosted_directory::Checkpoint;
+use crate::partition::leading::appending::Appender;
 
 /// The log, locked by a caller other than an appender. Dropping this guard checks the order of the offsets, tells
 /// checkpoints and waiting requests what has moved, and writes the batches that appenders have queued meanwhile. The
@@ -35,12 +36,18 @@ impl<'a> LockedLog<'a> {
         }
     }
 
-    pub(crate) fn partition(&self) -> &'a Partition {
+    /// Lets a test shape or damage a log, as no other code outside this module can.
+    #[cfg(test)]
+    pub(crate) fn for_test(partition: &'a Partition) -> Self {
+        partition.lock_log()
+    }
+
+    pub(super) fn partition(&self) -> &'a Partition {
         self.partition
     }
 
     /// Advances the high watermark of a follower to its leader's, but not beyond the end of this log.
-    pub(crate) fn follow_high_watermark(&mut self, leaders: Offset) {
+    pub(super) fn follow_high_watermark(&mut self, leaders: Offset) {
         let committed_end = leaders.min(self.partition.reader().log_end_offset());
         match self.partition.offsets.commit(committed_end) {
             Ok(Movement::Moved) => self.has_moved_high_watermark = true,
@@ -50,7 +57,7 @@ impl<'a> LockedLog<'a> {
     }
 
     /// Notes that offsets may get other records, so that the checkpoints must not vouch for them any more.
-    pub(crate) fn note_gone_back(&mut self) {
+    pub(super) fn note_gone_back(&mut self) {
         self.has_gone_back = true;
     }
 
@@ -120,6 +127,6 @@ impl Drop for LockedLog<'_> {
             partition.wake_watchers();
         }
 
-        partition.drain_appends_of_others();
+        Appender::for_others(partition).drain();
     }
 }

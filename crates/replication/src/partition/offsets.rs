@@ -124,7 +124,7 @@ impl PartitionOffsets {
     ///
     /// # Errors
     /// If the log lacks some of these records. Nothing changes then.
-    pub(crate) fn commit(&self, end: Offset) -> Result<Movement, DisorderedOffsets> {
+    pub(super) fn commit(&self, end: Offset) -> Result<Movement, DisorderedOffsets> {
         if end <= self.high_watermark() {
             return Ok(Movement::Unmoved);
         }

@@ -43,7 +43,7 @@ impl OpenedLog<'_> {
             || log.reader().unflushed_offset().is_some();
 
         let partition = Partition::new(self, traffic, Arc::clone(shared));
-        partition.collect_evidence(metadata);
+        partition.evidence.collect(&partition, metadata);
 
         if lacks_flush {
             // A killed process leaves records in the page cache, which would now count as replicated. A failure has

@@ -103,7 +103,7 @@ pub(crate) fn expire_early(
 /// Whether producers may be retrying batches that the log does not get to see, for lack of a leader, of in-sync
 /// replicas or of space.
 fn keeps_producers_waiting(partition: &Partition) -> bool {
-    let lacks_replicas = match partition.leader_state() {
+    let lacks_replicas = match partition.role.leader() {
         Some(state) => state.isr().len() < state.effective_min_insync_replicas(),
         None => partition.standing() != Standing::Follower,
     };

@@ -2,18 +2,18 @@
 //!
 //! A caller names a [`Removal`]. The gate checks what that reason permits, and decides between deleting and setting
 //! aside (`rules`). It then changes the log (`applying`), and logs what has gone (`reporting`). Whole folders pass
-//! through `folders`, and what was set aside leaves through `set_aside` and `obsolete_copies`.
+//! through `directories/folders.rs`, and what was set aside leaves through `directories/set_aside.rs`.
 //!
 //! No other module calls the methods of the log that remove records. The crate's `clippy.toml` forbids them.
 
 mod applying;
 mod reporting;
+pub(super) mod retention;
 mod rules;
 
 use std::io;
-use std::sync::atomic::Ordering;
 
-use dohle_log::{AgeCheck, CompactedSegment, Expiry, LogState, PartitionLog, RepairedSegment};
+use dohle_log::{CompactedSegment, LogState, PartitionLog, RepairedSegment};
 use dohle_model::Offset;
 use dohle_seams::Fault;
 
@@ -234,83 +234,5 @@ impl Partition {
             // Without the note, these records are only treated with more care than they need.
             tracing::debug!(topic_partition = %self.topic_partition(), %error, "cannot note a hand-over");
         }
-    }
-
-    /// Runs [`Self::apply_retention`] on a thread of the log directory.
-    pub(crate) fn apply_retention_in_background(&self) {
-        if let Some(this) = self.this.upgrade() {
-            self.directory()
-                .pools()
-                .upkeep
-                .spawn(Box::new(move || this.apply_retention()));
-        }
-    }
-
-    /// Applies the topic's retention. Blocks.
-    pub(crate) fn apply_retention(&self) {
-        // An error has been logged, and the next check tries again unless the partition is offline.
-        if self.reader().has_remote_records() {
-            // A broker that no longer has a bucket has no other task that would do this.
-            let _ = self.remove_records(|| Some(Removal::RemoteStorageDisabled));
-        }
-
-        if self.decides_expiry() {
-            self.check_ages();
-        }
-
-        let _ = self.remove_records(|| Some(Removal::Retention));
-    }
-
-    /// Whether this replica applies the topic's limits. Only the leader does, so that no clock or setting of a follower
-    /// counts. A sole replica need not wait for its election, which a full disk may prevent.
-    fn decides_expiry(&self) -> bool {
-        self.is_sole_replica.load(Ordering::Relaxed) || self.leader_epoch().is_some()
-    }
-
-    /// The limits of the topic that apply now.
-    fn expiry(&self) -> Expiry {
-        self.expiry_time_ms()
-            .map_or(Expiry::BySize, |now_ms| Expiry::BySizeAndAge { now_ms })
-    }
-
-    /// Verifies the age of the segments that seem to have expired, and has one checked that cannot be read. Blocks.
-    fn check_ages(&self) {
-        let expiry = self.expiry();
-        let check = self.with_open_log(|log| log.age_check(expiry)).flatten();
-
-        if let Some(offset) = check.and_then(AgeCheck::run) {
-            self.suspect_damage(offset);
-        }
-    }
-
-    /// Like [`ReplicaManager::expiry_time_ms`](crate::ReplicaManager::expiry_time_ms), for the records of this
-    /// partition. Also `None` while the partition has other replicas, and no other broker has run since the start of
-    /// this one.
-    #[must_use]
-    pub fn expiry_time_ms(&self) -> Option<i64> {
-        let clocks = &self.shared.clocks;
-        if clocks.awaits_others() && !self.is_sole_replica.load(Ordering::Relaxed) {
-            return None;
-        }
-
-        clocks.expiry_time_ms()
-    }
-
-    /// Whether this log has records from before a rebuild, and the operator may not have checked its limits yet.
-    pub fn may_have_stale_limits(&self) -> bool {
-        let Some(first_epoch) = self.directory().set_aside_records().recent_rebuild() else {
-            return false;
-        };
-
-        let oldest_epoch = self
-            .reader()
-            .leader_epoch_at(self.reader().log_start_offset());
-        oldest_epoch.is_none_or(|epoch| epoch < first_epoch)
-    }
-
-    /// Notes whether the partition has no other replica.
-    pub(crate) fn set_sole_replica(&self, is_sole_replica: bool) {
-        self.is_sole_replica
-            .store(is_sole_replica, Ordering::Relaxed);
     }
 }

@@ -23,7 +23,7 @@ pub enum RestoredStart {
 }
 
 impl Partition {
-    /// The epoch in which this replica leads after [`Self::finish_restoring`], if it waits for that.
+    /// The epoch in which this replica leads after [`Restore::finish`], if it waits for that.
     #[must_use]
     pub fn restoring_epoch(&self) -> Option<LeaderEpoch> {
         if let Role::Restoring(state) = &*self.role.read() {
@@ -32,24 +32,36 @@ impl Partition {
             None
         }
     }
+}
 
-    /// Locks the log, which keeps the replica from leading or following, if it still waits to lead in `epoch`.
-    fn lock_for_restoring(
-        &self,
-        epoch: LeaderEpoch,
-    ) -> Result<(LockedLog<'_>, Box<LeaderState>), PartitionError> {
-        let log = self.lock_log();
-        let state = match &*self.role.read() {
-            Role::Restoring(state) if state.leader_epoch() == epoch => Some(state.clone()),
+/// The restore of a replica that waits to lead in one epoch. Each step fails once it waits for that no longer.
+#[derive(Clone, Copy, Debug)]
+pub struct Restore<'a> {
+    partition: &'a Partition,
+    epoch: LeaderEpoch,
+}
+
+impl<'a> Restore<'a> {
+    /// The restore that belongs to a [`Partition::restoring_epoch`].
+    #[must_use]
+    pub fn new(partition: &'a Partition, epoch: LeaderEpoch) -> Self {
+        Self { partition, epoch }
+    }
+
+    /// Locks the log, which keeps the replica from leading or following, if it still waits to lead in the epoch.
+    fn lock_log(&self) -> Result<(LockedLog<'_>, Box<LeaderState>), PartitionError> {
+        let log = self.partition.lock_log();
+        let state = match &*self.partition.role.read() {
+            Role::Restoring(state) if state.leader_epoch() == self.epoch => Some(state.clone()),
             _ => None,
         };
-        let state = state.ok_or_else(|| self.why_not_leading())?;
+        let state = state.ok_or_else(|| self.partition.why_not_leading())?;
 
         Ok((log, state))
     }
 
     fn storage_error(&self, error: &io::Error) -> PartitionError {
-        self.fail(error);
+        self.partition.fail(error);
         PartitionError::Offline(error.to_string().into())
     }
 
@@ -62,7 +74,7 @@ impl Partition {
 
     fn removal_error(&self, error: RemovalError) -> PartitionError {
         match error {
-            RemovalError::Outdated => self.why_not_leading(),
+            RemovalError::Outdated => self.partition.why_not_leading(),
             other => PartitionError::Offline(other.to_string().into()),
         }
     }
@@ -71,20 +83,16 @@ impl Partition {
     /// because the rest of them is lost. Blocks.
     ///
     /// # Errors
-    /// If it no longer waits to lead in `epoch`, or the disk's error.
-    pub fn restart_from_bucket(
-        &self,
-        epoch: LeaderEpoch,
-        start: &RestoredStart,
-    ) -> Result<(), PartitionError> {
-        let (mut log, _) = self.lock_for_restoring(epoch)?;
-        let operation = self.directory().operation();
+    /// If it no longer waits to lead in the epoch, or the disk's error.
+    pub fn restart(&self, start: &RestoredStart) -> Result<(), PartitionError> {
+        let (mut log, _) = self.lock_log()?;
+        let operation = self.partition.directory().operation();
         log.begin_restoring()
             .map_err(|error| self.storage_error(&error))?;
         drop(operation);
 
         let restarted = match start {
-            RestoredStart::AfterRemote(state) => self.continue_after(&mut log, state),
+            RestoredStart::AfterRemote(state) => log.continue_after(state),
             RestoredStart::At(start) => log.remove(Removal::BehindBackup { start: *start }),
         };
         restarted.map_err(|error| self.removal_error(error))
@@ -93,34 +101,30 @@ impl Partition {
     /// Appends committed batches from the bucket. Blocks.
     ///
     /// # Errors
-    /// If it no longer waits to lead in `epoch`, a batch does not continue the log, or the disk's error.
-    pub fn append_restored(
-        &self,
-        epoch: LeaderEpoch,
-        batches: &Bytes,
-    ) -> Result<(), PartitionError> {
-        let (mut log, _) = self.lock_for_restoring(epoch)?;
+    /// If it no longer waits to lead in the epoch, a batch does not continue the log, or the disk's error.
+    pub fn append(&self, batches: &Bytes) -> Result<(), PartitionError> {
+        let (mut log, _) = self.lock_log()?;
 
-        let start = self.reader().log_start_offset();
-        let operation = self.directory().operation();
+        let start = self.partition.reader().log_start_offset();
+        let operation = self.partition.directory().operation();
         // The epochs of a mirror's batches are those of its source.
         let appended = log.append_as_follower(
             batches,
             LeaderEpoch(i32::MAX),
-            self.environment.clock.now_ms(),
+            self.partition.environment.clock.now_ms(),
         );
         drop(operation);
 
         log.fit_high_watermark();
-        log.follow_high_watermark(self.reader().log_end_offset());
+        log.follow_high_watermark(self.partition.reader().log_end_offset());
         if log.take_rolled() {
-            self.flush_in_background();
+            self.partition.flush_in_background();
         }
 
         appended.map_err(|error| self.append_error(error))?;
 
         // The first batch may begin with records that were deleted.
-        if self.reader().log_start_offset() < start {
+        if self.partition.reader().log_start_offset() < start {
             log.remove(Removal::RemoteRetention { start })
                 .map_err(|error| self.removal_error(error))?;
         }
@@ -131,47 +135,48 @@ impl Partition {
     /// Begins to lead. Blocks.
     ///
     /// # Errors
-    /// If it no longer waits to lead in `epoch`, or the disk's error.
-    pub fn finish_restoring(&self, epoch: LeaderEpoch) -> Result<(), PartitionError> {
-        if self.completeness() == Completeness::HalfRestored {
-            self.abort_restored_transactions(epoch)?;
-            self.flush_log()
+    /// If it no longer waits to lead in the epoch, or the disk's error.
+    pub fn finish(&self) -> Result<(), PartitionError> {
+        if self.partition.completeness() == Completeness::HalfRestored {
+            self.abort_transactions()?;
+            self.partition
+                .flush_log()
                 .map_err(|error| PartitionError::Offline(error.to_string().into()))?;
         }
 
-        let (mut log, mut state) = self.lock_for_restoring(epoch)?;
-        let operation = self.directory().operation();
+        let (mut log, mut state) = self.lock_log()?;
+        let operation = self.partition.directory().operation();
         log.end_restoring()
             .map_err(|error| self.storage_error(&error))?;
-        self.begin_epoch(&mut log, &mut state);
+        log.begin_epoch(&mut state);
         drop(operation);
 
-        let mut role = self.role.write();
+        let mut role = self.partition.role.write();
         // The log's lock admits no other role meanwhile, except that of being idle.
         if matches!(*role, Role::Restoring(_)) {
-            self.change_role(&mut role, Role::Leader(*state));
+            self.partition.change_role(&mut role, Role::Leader(*state));
         }
         drop(role);
         drop(log);
 
-        self.mark();
-        self.advance_high_watermark();
+        self.partition.mark();
+        self.partition.advance_high_watermark();
 
         Ok(())
     }
 
-    fn abort_restored_transactions(&self, epoch: LeaderEpoch) -> Result<(), PartitionError> {
-        let (mut log, state) = self.lock_for_restoring(epoch)?;
+    fn abort_transactions(&self) -> Result<(), PartitionError> {
+        let (mut log, state) = self.lock_log()?;
 
         // Mirrored transactions end with the markers of the source, or with the reset of the producers.
         if let Some(mirror) = &state.mirror
-            && self.reader().latest_epoch() < Some(mirror.base_epoch)
+            && self.partition.reader().latest_epoch() < Some(mirror.base_epoch)
         {
             return Ok(());
         }
 
-        let _operation = self.directory().operation();
-        log.abort_transactions(epoch, self.environment.clock.now_ms())
+        let _operation = self.partition.directory().operation();
+        log.abort_transactions(self.epoch, self.partition.environment.clock.now_ms())
             .map_err(|error| self.append_error(error))
     }
 }

@@ -3,20 +3,21 @@
 //! A *leadership* is the time over which this broker leads without interruption, even if the controller raises the
 //! leader epoch meanwhile. Each waiting request belongs to one leadership and ends with it: the records that it refers
 //! to may be replaced as soon as this broker follows another one. [`Partition::change_role`] is the only place where
-//! the role changes. Other modules can lock the state of a leader or a follower, but cannot replace it.
+//! the role changes. Code above the partition can only read the state of a leader.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use parking_lot::{
-    MappedRwLockReadGuard, MappedRwLockWriteGuard, RwLockReadGuard, RwLockWriteGuard,
+    MappedRwLockReadGuard, MappedRwLockWriteGuard, RwLock, RwLockReadGuard, RwLockWriteGuard,
 };
 
 use super::locked_log::LockedLog;
 use super::{CloseReason, Partition};
 use crate::completeness::{Conduct, Situation, conduct};
-use crate::partition::following::{FollowedLeader, FollowerState};
+use crate::partition::following::{FollowedLeader, Follower, FollowerState};
 use crate::partition::leading::append_queue::AbortedAppends;
+use crate::partition::leading::appending::Appender;
 use crate::partition::leading::leader_state::LeaderState;
 use crate::partition::leading::record_source::RecordSource;
 
@@ -27,6 +28,18 @@ pub(crate) enum Election {
     Clean,
     /// The replica may lack committed records.
     Unclean,
+}
+
+impl Election {
+    /// Whether the elected replica has to learn from the bucket where the partition ends before it leads.
+    fn must_ask_bucket(self, partition: &Partition) -> bool {
+        let situation = match self {
+            Self::Clean => Situation::Elected,
+            Self::Unclean => Situation::ElectedUncleanly,
+        };
+
+        partition.uses_bucket() && conduct(partition.completeness(), situation) != Conduct::GoesOn
+    }
 }
 
 /// The role of a replica, without its state.
@@ -82,6 +95,43 @@ impl Role {
     }
 }
 
+/// The role of one partition behind its lock. A caller that needs the log, too, locks that first.
+pub(super) struct RoleLock(RwLock<Role>);
+
+impl RoleLock {
+    pub(super) fn idle() -> Self {
+        Self(RwLock::new(Role::Idle))
+    }
+
+    pub(super) fn read(&self) -> RwLockReadGuard<'_, Role> {
+        self.0.read()
+    }
+
+    pub(super) fn write(&self) -> RwLockWriteGuard<'_, Role> {
+        self.0.write()
+    }
+
+    /// The state of the replica if it leads. The role stays locked for reading until the result is dropped.
+    pub(super) fn leader(&self) -> Option<MappedRwLockReadGuard<'_, LeaderState>> {
+        RwLockReadGuard::try_map(self.read(), Role::leader).ok()
+    }
+
+    /// Like [`Self::leader`], with the role locked for writing.
+    pub(super) fn leader_mut(&self) -> Option<MappedRwLockWriteGuard<'_, LeaderState>> {
+        RwLockWriteGuard::try_map(self.write(), Role::leader_mut).ok()
+    }
+
+    /// The state of the replica if it follows. The role stays locked for reading until the result is dropped.
+    pub(super) fn follower(&self) -> Option<MappedRwLockReadGuard<'_, FollowerState>> {
+        RwLockReadGuard::try_map(self.read(), Role::follower).ok()
+    }
+
+    /// Like [`Self::follower`], with the role locked for writing.
+    pub(super) fn follower_mut(&self) -> Option<MappedRwLockWriteGuard<'_, FollowerState>> {
+        RwLockWriteGuard::try_map(self.write(), Role::follower_mut).ok()
+    }
+}
+
 impl Partition {
     pub(crate) fn standing(&self) -> Standing {
         match &*self.role.read() {
@@ -93,29 +143,9 @@ impl Partition {
         }
     }
 
-    /// The state of this replica if it leads. The role stays locked for reading until the result is dropped.
-    pub(crate) fn leader_state(&self) -> Option<MappedRwLockReadGuard<'_, LeaderState>> {
-        RwLockReadGuard::try_map(self.role.read(), Role::leader).ok()
-    }
-
-    /// Like [`Self::leader_state`], with the role locked for writing.
-    pub(crate) fn leader_state_mut(&self) -> Option<MappedRwLockWriteGuard<'_, LeaderState>> {
-        RwLockWriteGuard::try_map(self.role.write(), Role::leader_mut).ok()
-    }
-
-    /// The state of this replica if it follows. The role stays locked for reading until the result is dropped.
-    pub(crate) fn follower_state(&self) -> Option<MappedRwLockReadGuard<'_, FollowerState>> {
-        RwLockReadGuard::try_map(self.role.read(), Role::follower).ok()
-    }
-
-    /// Like [`Self::follower_state`], with the role locked for writing.
-    pub(crate) fn follower_state_mut(&self) -> Option<MappedRwLockWriteGuard<'_, FollowerState>> {
-        RwLockWriteGuard::try_map(self.role.write(), Role::follower_mut).ok()
-    }
-
     /// The leader that this replica follows, if it does.
     pub(crate) fn followed(&self) -> Option<FollowedLeader> {
-        self.follower_state().map(|follower| follower.followed)
+        self.role.follower().map(|follower| follower.followed)
     }
 
     /// Starts leading in the epoch of `state`. Except in a mirror, the epoch is recorded in the epoch file even before
@@ -128,11 +158,11 @@ impl Partition {
 
         let dismissed = {
             let mut log = self.lock_log();
-            let next = if self.must_ask_bucket(election) {
+            let next = if election.must_ask_bucket(self) {
                 Role::Restoring(Box::new(state))
             } else {
                 let _operation = self.directory().operation();
-                self.begin_epoch(&mut log, &mut state);
+                log.begin_epoch(&mut state);
                 Role::Leader(state)
             };
 
@@ -148,45 +178,9 @@ impl Partition {
         self.advance_high_watermark();
     }
 
-    /// Whether this replica has to learn from the bucket where the partition ends before it leads.
-    fn must_ask_bucket(&self, election: Election) -> bool {
-        let situation = match election {
-            Election::Clean => Situation::Elected,
-            Election::Unclean => Situation::ElectedUncleanly,
-        };
-
-        self.uses_bucket() && conduct(self.completeness(), situation) != Conduct::GoesOn
-    }
-
     /// Whether a bucket may have records of this partition.
-    pub(crate) fn uses_bucket(&self) -> bool {
+    pub(super) fn uses_bucket(&self) -> bool {
         self.config().remote_storage_enable || self.may_have_backup()
-    }
-
-    /// Prepares the log for a leader. Writes to the disk, so the role must not be locked: everything asks for it.
-    pub(super) fn begin_epoch(&self, log: &mut LockedLog<'_>, state: &mut LeaderState) {
-        // The other replicas take the last batch as it is.
-        self.settle_evidence();
-        self.begin_mirror_epoch(log, state);
-
-        // A mirror copies the same records again.
-        let noted = if state.source == RecordSource::Mirror {
-            log.forget_lost_end()
-        } else {
-            log.reuse_lost_end()
-        };
-        if let Err(error) = noted {
-            self.directory().fail(&error);
-        }
-
-        let end = self.reader().log_end_offset();
-        state.begin_at(end);
-
-        if state.source != RecordSource::Mirror {
-            log.assign_leader_epoch(state.leader_epoch(), end);
-        }
-
-        self.reader().confirm();
     }
 
     /// Starts following another broker. If this broker was the leader, notifies everything that waits on the partition.
@@ -209,7 +203,7 @@ impl Partition {
             return;
         }
 
-        let unconfirmed = self.settle_evidence();
+        let unconfirmed = self.evidence.settle();
         self.lags.store(true, Ordering::Relaxed);
         let dismissed = self.change_role(&mut role, Role::Follower(FollowerState::new(following)));
         drop(role);
@@ -217,8 +211,11 @@ impl Partition {
 
         self.on_role_changed(dismissed);
 
-        if let Some(batch) = unconfirmed {
-            self.give_up_last_batch(batch, following);
+        // A restart takes a replica out of the ISR. One that is in it nevertheless must keep all its records.
+        if let Some(batch) = unconfirmed
+            && !following.was_in_sync
+        {
+            Follower::new(self, following.leader_epoch).give_up_last_batch(batch);
         }
     }
 
@@ -258,7 +255,7 @@ impl Partition {
         if let Role::Follower(former) = std::mem::replace(role, next)
             && let Some(resync) = former.resync
         {
-            self.remove_copy_in_background(resync);
+            resync.remove_in_background(self);
         }
 
         if before == after {
@@ -279,9 +276,40 @@ impl Partition {
 
     /// Refuses what has waited for a leadership, and wakes the fetches, which then notice its end.
     fn dismiss(&self, dismissed: AbortedAppends) {
-        let error = self.why_not_appending();
+        let appender = Appender::for_others(self);
+        let error = appender.why_not_appending();
         dismissed.refuse(&error, |batch| self.note_failure(batch, error.error_code()));
-        self.refuse_arrived(&error);
+        appender.refuse_arrived(&error);
         self.wake_watchers();
+    }
+}
+
+impl LockedLog<'_> {
+    /// Prepares the log for a leader. Writes to the disk, so the role must not be locked: everything asks for it.
+    pub(super) fn begin_epoch(&mut self, state: &mut LeaderState) {
+        let partition = self.partition();
+
+        // The other replicas take the last batch as it is.
+        partition.evidence.settle();
+        self.begin_mirror_epoch(state);
+
+        // A mirror copies the same records again.
+        let noted = if state.source == RecordSource::Mirror {
+            self.forget_lost_end()
+        } else {
+            self.reuse_lost_end()
+        };
+        if let Err(error) = noted {
+            partition.directory().fail(&error);
+        }
+
+        let end = partition.reader().log_end_offset();
+        state.begin_at(end);
+
+        if state.source != RecordSource::Mirror {
+            self.assign_leader_epoch(state.leader_epoch(), end);
+        }
+
+        partition.reader().confirm();
     }
 }

@@ -12,8 +12,8 @@ use crate::partition::damage::CheckRequests;
 use crate::partition::leading::refused_batches::RefusedBatches;
 use crate::traffic::rate_limit::RateLimit;
 
-/// The state of the whole broker that its partitions need. It holds the locks of the log directories, so a task that
-/// waits must not keep it alive.
+/// The state of the whole broker that its partitions need. It holds the locks of the log directories, so no task may
+/// keep it alive while it waits for its next turn.
 #[derive(Debug)]
 pub(crate) struct SharedState {
     pub(crate) environment: Arc<Environment>,

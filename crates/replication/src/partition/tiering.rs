@@ -5,7 +5,6 @@ use std::io;
 use dohle_log::{LogCut, LogSnapshot, LogState, PartitionLog, ReadError};
 use dohle_model::{LeaderEpoch, Offset};
 
-use crate::partition::following::FollowingError;
 use crate::partition::locked_log::LockedLog;
 use crate::partition::removal::{Removal, RemovalError};
 use crate::partition::{Partition, PartitionError};
@@ -27,35 +26,6 @@ impl Partition {
         !config.remote_storage_enable
             && config.remote_log_delete_on_disable
             && !self.may_have_stale_limits()
-    }
-
-    /// Empties the log of a follower, and continues where its leader has local records. Blocks.
-    pub(crate) fn follow_after(
-        &self,
-        leader_epoch: LeaderEpoch,
-        state: &LogState,
-    ) -> Result<(), FollowingError> {
-        self.as_follower(leader_epoch, |log| {
-            self.cancel_resync(leader_epoch);
-            Ok(self.continue_after(log, state)?)
-        })
-    }
-
-    pub(super) fn continue_after(
-        &self,
-        log: &mut LockedLog<'_>,
-        state: &LogState,
-    ) -> Result<(), RemovalError> {
-        let before = self.reader().log_end_offset();
-        log.remove(Removal::BehindBucket { state })?;
-        tracing::info!(
-            topic_partition = %self.topic_partition(),
-            from = before.0,
-            to = state.offset.0,
-            "continuing after the records in remote storage"
-        );
-
-        Ok(())
     }
 
     /// Whether the brokers may keep a backup of the partition in the bucket: its topic is compacted, and so cannot be
@@ -175,5 +145,21 @@ impl Partition {
                 self.fail(&source);
                 PartitionError::Offline(source.to_string().into())
             })
+    }
+}
+
+impl LockedLog<'_> {
+    /// Empties the log, and continues after the records in remote storage. Blocks.
+    pub(super) fn continue_after(&mut self, state: &LogState) -> Result<(), RemovalError> {
+        let before = self.partition().reader().log_end_offset();
+        self.remove(Removal::BehindBucket { state })?;
+        tracing::info!(
+            topic_partition = %self.partition().topic_partition(),
+            from = before.0,
+            to = state.offset.0,
+            "continuing after the records in remote storage"
+        );
+
+        Ok(())
     }
 }

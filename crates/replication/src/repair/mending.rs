@@ -18,6 +18,7 @@ use super::checking::on_disk;
 use super::sources::{Sources, Supply};
 use super::{Diagnosis, STEP_BYTES, pace};
 use crate::partition::Partition;
+use crate::partition::following::Follower;
 use crate::partition::removal::RemovalError;
 use crate::repair::{Repairs, can_leave_isr, needs_repair};
 use crate::traffic::rate_limit::RateLimit;
@@ -247,7 +248,10 @@ impl Repairs {
         } else if trusts_silent {
             partition.reader().log_start_offset()
         } else {
-            partition.end_resync_for_repair();
+            if let Some(followed) = partition.followed() {
+                Follower::new(partition, followed.leader_epoch).end_resync_for_repair();
+            }
+
             return Err(
                 "a compacted log is copied again once a healthy replica leads, or its leader's loss is accepted",
             );
@@ -277,7 +281,7 @@ impl Repairs {
 
         let leader_epoch = placed.leader_epoch;
         let begin = move |partition: &Arc<Partition>| {
-            partition.begin_resync_for_repair(leader_epoch, start)
+            Follower::new(partition, leader_epoch).begin_resync_for_repair(start)
         };
         on_disk(partition, begin).await;
         Ok(())

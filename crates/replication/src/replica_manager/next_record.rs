@@ -8,7 +8,8 @@ use dohle_log::{BatchQuery, Waiting};
 use dohle_model::Offset;
 use dohle_protocol::record_batch::BatchHeader;
 
-use crate::{Partition, PartitionError, ReplicaManager};
+use crate::partition::{Partition, PartitionError};
+use crate::replica_manager::ReplicaManager;
 
 /// The number of offsets that the first lookups cover. Nearly every search ends with the first.
 const FIRST_LOOKUP_OFFSETS: [i64; 4] = [1, 4, 16, 256];

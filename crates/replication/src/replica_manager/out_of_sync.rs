@@ -69,11 +69,9 @@ impl ReplicaManager {
                 |id: &&BrokerId| !placed.isr.contains(id) && (reports_all || **id == own);
             for &broker in placed.replicas.iter().filter(is_reported) {
                 let lag = hosted.as_ref().and_then(|partition| {
-                    partition.leader_state()?.lag_of(
-                        broker,
-                        partition.reader().log_end_offset(),
-                        Instant::now(),
-                    )
+                    partition.with_leader(|leader| {
+                        leader.lag_of(broker, partition.reader().log_end_offset(), Instant::now())
+                    })?
                 });
 
                 let (cause, detail) = match &hosted {

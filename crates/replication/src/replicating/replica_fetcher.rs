@@ -35,12 +35,13 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::partition::fetch_waiters::{AwaitedEnd, FetchWaiter};
-use crate::partition::following::{Destination, FetchedRecords, FollowerPosition, LeaderBounds};
+use crate::partition::following::{
+    Destination, FetchedRecords, Follower, FollowerPosition, LeaderBounds,
+};
 use crate::partition::{Partition, PartitionKey};
 use crate::peers::{PeerError, Peers};
 use crate::repair::sources;
 use crate::replicating::throttle::Throttle;
-pub(crate) use log_changes::LogChanges;
 use plan::{FetchPlan, Obstacles, Planner};
 
 /// The delay before a partition is fetched again after its first error in a row. It doubles up to
@@ -356,7 +357,7 @@ impl AwaitedFlush {
 /// Whether the partition is not fetched until its log has been changed or flushed.
 pub(crate) fn awaits_disk(partition: &Partition) -> bool {
     // In this order: a change may leave records that have to be flushed.
-    partition.awaits_log_change() || partition.awaits_flush()
+    partition.log_changes.are_awaited() || partition.awaits_flush()
 }
 
 impl Drop for AwaitedFlush {
@@ -580,7 +581,7 @@ impl FetcherTask {
 
         let following: Vec<_> = partitions
             .iter()
-            .filter(|partition| !partition.awaits_log_change())
+            .filter(|partition| !partition.log_changes.are_awaited())
             .filter_map(|partition| Some((partition, partition.follower_position()?)))
             .collect();
         let asked = following
@@ -604,7 +605,7 @@ impl FetcherTask {
             let epoch = position.leader_epoch;
             let adopt = move |partition: &Partition| {
                 if start > partition.reader().log_end_offset() {
-                    return partition.restart_as_follower(epoch, start);
+                    return Follower::new(partition, epoch).restart(start);
                 }
 
                 // Only committed records are deleted.
@@ -612,8 +613,7 @@ impl FetcherTask {
                     high_watermark: start,
                     log_start_offset: start,
                 };
-                partition.append_or_adopt_start(&FetchedRecords {
-                    leader_epoch: epoch,
+                Follower::new(partition, epoch).append_or_adopt_start(&FetchedRecords {
                     offset: position.offset,
                     sent_at: Instant::now(),
                     records: Bytes::new(),
@@ -625,7 +625,7 @@ impl FetcherTask {
         }
     }
 
-    fn schedule(&mut self, key: PartitionKey, partition: &Partition, next: NextStep) {
+    fn schedule(&mut self, key: PartitionKey, partition: &Arc<Partition>, next: NextStep) {
         self.planner.activate(key);
 
         match next {
@@ -662,7 +662,7 @@ impl FetcherTask {
                 // A change that has hung with its disk may end when the partition has a successor.
                 if partitions
                     .get(&key)
-                    .is_some_and(|copied| std::ptr::eq(&*copied.partition, partition))
+                    .is_some_and(|copied| Arc::ptr_eq(&copied.partition, partition))
                 {
                     partitions.remove(&key);
                 }
@@ -673,14 +673,11 @@ impl FetcherTask {
     }
 
     /// Has the leader verify the batch with this offset. It then checks that segment, and repairs it.
-    fn have_leader_verify(&self, partition: &Partition, offset: Offset) {
-        let Some(partition) = partition.this.upgrade() else {
-            return;
-        };
-
+    fn have_leader_verify(&self, partition: &Arc<Partition>, offset: Offset) {
+        let partition = Arc::clone(partition);
         let peers = Arc::clone(&self.peers);
         let leader = self.leader;
-        let runtime = partition.environment.control_runtime.clone();
+        let runtime = partition.shared.environment.control_runtime.clone();
         runtime.spawn(async move {
             let offsets = offset..Offset(offset.0.saturating_add(1));
             sources::ask(&*peers, leader, &partition, offsets).await;
@@ -716,7 +713,7 @@ impl FetcherTask {
                 let diverging = (LeaderEpoch(answer.diverging_epoch.epoch), end);
                 let start = bounds.log_start_offset;
                 let truncate = move |partition: &Partition| {
-                    partition.truncate_to_leader(epoch, diverging, start)
+                    Follower::new(partition, epoch).truncate_to_leader(diverging, start)
                 };
                 self.change_in(&*partition.directory().pools().upkeep, partition, truncate)
             }
@@ -738,7 +735,6 @@ impl FetcherTask {
                 }
 
                 let fetched = FetchedRecords {
-                    leader_epoch: epoch,
                     offset: position.offset,
                     sent_at,
                     records,
@@ -747,20 +743,24 @@ impl FetcherTask {
 
                 match position.destination {
                     Destination::Resync => {
-                        let store =
-                            move |partition: &Partition| partition.continue_resync(&fetched);
+                        let store = move |partition: &Partition| {
+                            Follower::new(partition, epoch).continue_resync(&fetched)
+                        };
                         self.change_in(&*partition.directory().pools().flushes, partition, store)
                     }
                     Destination::Comparison => {
-                        let compare =
-                            move |partition: &Partition| partition.compare_last_batch(&fetched);
+                        let compare = move |partition: &Partition| {
+                            Follower::new(partition, epoch).compare_last_batch(&fetched)
+                        };
                         self.change_in(&*partition.directory().pools().appends, partition, compare)
                     }
-                    Destination::Log | Destination::NoRoom => self.append(partition, fetched),
+                    Destination::Log | Destination::NoRoom => {
+                        self.append(partition, epoch, fetched)
+                    }
                 }
             }
             Some(ErrorCode::OffsetOutOfRange) if position.destination == Destination::Resync => {
-                partition.cancel_resync(epoch);
+                Follower::new(partition, epoch).cancel_resync();
                 NextStep::Fetch
             }
             Some(ErrorCode::OffsetOutOfRange) => self
@@ -914,9 +914,9 @@ impl FetcherTask {
         };
 
         let mend = move |partition: &Partition| match leader_start {
-            None => partition.truncate_as_follower(epoch, || leader_end),
+            None => Follower::new(partition, epoch).truncate(|| leader_end),
             Some(start) if start > fetch_offset && start >= own_end => {
-                partition.restart_as_follower(epoch, start)
+                Follower::new(partition, epoch).restart(start)
             }
             // The leader's log has changed in the meantime. Fetching again is enough.
             Some(_) => Ok(()),

@@ -6,10 +6,11 @@ use dohle_config::TopicConfig;
 use dohle_model::{BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 use tokio::time::timeout;
 
-use super::{append, batch, end, fetched, fixture, lead, start_append};
+use super::{append, batch, end, fetched, fixture, lead, read, start_append};
 use crate::partition::fetch_waiters::{AwaitedEnd, FetchWaiter};
 use crate::partition::leading::append_completion::ProduceError;
 use crate::partition::leading::append_queue::RequiredAcks;
+use crate::partition::locked_log::LockedLog;
 
 #[tokio::test(start_paused = true)]
 async fn sole_replica_commits_appends_immediately() {
@@ -25,7 +26,7 @@ async fn sole_replica_commits_appends_immediately() {
     assert_eq!(appended.base_offset, Offset(1));
     assert_eq!(fixture.partition.high_watermark(), Offset(2));
 
-    let slice = fixture.partition.read(Offset(1), None, 1000, true).unwrap();
+    let slice = read(&fixture.partition, Offset(1), 1000).unwrap();
     assert!(slice.size_bytes > 0);
 }
 
@@ -33,7 +34,7 @@ async fn sole_replica_commits_appends_immediately() {
 async fn appends_queued_while_the_log_is_locked_are_written_on_unlock() {
     let fixture = fixture(TopicConfig::default());
     let partition = &fixture.partition;
-    let log = partition.lock_log();
+    let log = LockedLog::for_test(partition);
     let left = start_append(partition, "a", RequiredAcks::All);
     assert!(!left.is_complete());
     drop(log);
@@ -41,7 +42,7 @@ async fn appends_queued_while_the_log_is_locked_are_written_on_unlock() {
 
     partition.close(crate::partition::CloseReason::NotHosted);
 
-    let log = partition.lock_log();
+    let log = LockedLog::for_test(partition);
     let late = start_append(partition, "b", RequiredAcks::Leader);
     drop(log);
     assert!(late.is_complete(), "rejected");
@@ -168,15 +169,16 @@ async fn records_that_may_need_a_flush_are_not_committed_early() {
     // The state while an append is being written: the log has grown, but it is not yet known
     // whether a flush must follow.
     {
-        let mut log = partition.lock_log();
-        partition.flushes.begin_writing(end(partition));
-        log.append_as_leader(&[&batch("a")], LeaderEpoch(0), 0)
-            .remove(0)
-            .unwrap();
-        assert_eq!(end(partition), Offset(1));
+        let mut log = LockedLog::for_test(partition);
+        partition.write_records(&mut log, 0, |log| {
+            log.append_as_leader(&[&batch("a")], LeaderEpoch(0), 0)
+                .remove(0)
+                .unwrap();
+            assert_eq!(end(partition), Offset(1));
 
-        partition.update_replicas(PartitionEpoch(1), &[BrokerId(1)], &[BrokerId(1)]);
-        assert_eq!(partition.high_watermark(), Offset(0));
+            partition.update_replicas(PartitionEpoch(1), &[BrokerId(1)], &[BrokerId(1)]);
+            assert_eq!(partition.high_watermark(), Offset(0));
+        });
     }
 
     append(partition, "b", RequiredAcks::All).await.unwrap();

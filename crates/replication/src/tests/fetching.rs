@@ -28,6 +28,7 @@ use tokio::time::{Instant, timeout};
 use super::leadership::{copied, follow};
 use super::{Fixture, end, fixture, open};
 use crate::partition::Partition;
+use crate::partition::locked_log::LockedLog;
 use crate::partition::opening::OpenedLog;
 use crate::peers::{PeerError, Peers};
 use crate::replicating::replica_fetcher::{FetcherSettings, ReplicaFetchers};
@@ -552,7 +553,7 @@ async fn other_partitions_are_fetched_while_an_append_blocks_the_worker_of_their
     let (locked, is_locked) = oneshot::channel();
     let partition = Arc::clone(&blocked.partition);
     blocked.environment.offload.spawn(Box::new(move || {
-        let _log = partition.lock_log();
+        let _log = LockedLog::for_test(&partition);
         locked.send(()).unwrap();
         released.recv().unwrap_err();
     }));

@@ -15,7 +15,7 @@ use dohle_seams::Disk;
 use tokio::time::Instant;
 
 use super::manager::{Metadata, folders_in, id, new_world, remove, set, start, topic};
-use super::{append, batch, end, fixture, offloaded, open};
+use super::{append, batch, end, fixture, offloaded, open, read};
 use crate::directories::disk_reserve::DirectorySpace;
 use crate::partition::leading::append_completion::AppendCompletion;
 use crate::partition::leading::append_queue::RequiredAcks;
@@ -72,7 +72,7 @@ async fn almost_full_disk_refuses_records_and_nothing_else() {
     partition.enqueue_append(marker, RequiredAcks::All, &completion, 0, None);
     partition.drain_appends();
     completion.take_results().remove(0).unwrap();
-    assert!(partition.read(Offset(0), None, 1, true).unwrap().size_bytes > 0);
+    assert!(read(partition, Offset(0), 1).unwrap().size_bytes > 0);
     assert_eq!(
         partition.delete_records(Some(Offset(1))).unwrap(),
         Offset(1)
@@ -166,7 +166,7 @@ async fn records_are_read_and_deleted_on_a_full_disk() {
         );
     }
 
-    partition.read(Offset(0), None, 1000, true).unwrap();
+    read(partition, Offset(0), 1000).unwrap();
 
     assert_eq!(
         offloaded(&fixture, |partition| partition

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_config::TopicConfig;
-use dohle_model::{BrokerId, Offset, PartitionEpoch};
+use dohle_model::{BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 use dohle_protocol::messages::FetchResponse;
 use dohle_protocol::transactions::{TransactionCheck, TransactionMarker};
 use dohle_protocol::validation::ValidatedBatch;
@@ -14,7 +14,7 @@ use super::fetching::{LEADER, config, fetchers, next, response};
 use super::leadership::{copied, first_record, follow};
 use super::{fetched, fixture, lead, start_append};
 use crate::partition::fetch_waiters::{AwaitedEnd, FetchWaiter};
-use crate::partition::following::{FollowingError, LeaderBounds};
+use crate::partition::following::{Follower, FollowingError, LeaderBounds};
 use crate::partition::leading::append_completion::AppendCompletion;
 use crate::partition::leading::append_queue::RequiredAcks;
 use crate::partition::leading::idle_partitions::IdlePartitions;
@@ -189,7 +189,9 @@ async fn flush_that_a_former_leader_asks_for_is_made_and_marks_the_partition() {
     };
     let answer = first_record(1, "a", bounds);
     follow(partition, 1);
-    partition.append_as_follower(&answer).unwrap();
+    Follower::new(partition, LeaderEpoch(1))
+        .append(&answer)
+        .unwrap();
 
     follow(partition, 2);
     let mut idle = IdlePartitions::default();
@@ -198,7 +200,7 @@ async fn flush_that_a_former_leader_asks_for_is_made_and_marks_the_partition() {
     partition.reader().require_flush_below(Offset(1));
     assert_eq!(partition.reader().unflushed_offset(), Some(Offset(0)));
 
-    let late = partition.append_as_follower(&answer);
+    let late = Follower::new(partition, LeaderEpoch(1)).append(&answer);
     assert!(matches!(late, Err(FollowingError::Overtaken)));
     assert!(idle.take_marked().is_some());
 

@@ -12,7 +12,7 @@ use dohle_seams::live::ThreadPool;
 
 use super::{append, batch, end, fetched, fixture, lead, start_append};
 use crate::partition::fetch_waiters::{AwaitedEnd, FetchWaiter};
-use crate::partition::following::{FetchedRecords, FollowedLeader, LeaderBounds};
+use crate::partition::following::{FetchedRecords, FollowedLeader, Follower, LeaderBounds};
 use crate::partition::leading::append_completion::{AppendCompletion, ProduceError};
 use crate::partition::leading::append_queue::RequiredAcks;
 use crate::partition::leading::leader_state::FollowerFetch;
@@ -37,7 +37,6 @@ pub(super) fn follow(partition: &Partition, leader_epoch: i32) {
 pub(super) fn first_record(leader_epoch: i32, value: &str, bounds: LeaderBounds) -> FetchedRecords {
     let records = copied(0, leader_epoch, value);
     FetchedRecords {
-        leader_epoch: LeaderEpoch(leader_epoch),
         offset: Offset(0),
         sent_at: tokio::time::Instant::now(),
         records,
@@ -115,16 +114,16 @@ async fn closed_partition_never_leads_again() {
 /// Replaces the record at offset 0 by a committed one of another leader.
 fn replace_first_record(partition: &Partition, leader_epoch: i32) {
     follow(partition, leader_epoch);
-    partition
-        .truncate_as_follower(LeaderEpoch(leader_epoch), || Offset(0))
+    Follower::new(partition, LeaderEpoch(leader_epoch))
+        .truncate(|| Offset(0))
         .unwrap();
 
     let bounds = LeaderBounds {
         high_watermark: Offset(1),
         log_start_offset: Offset(0),
     };
-    partition
-        .append_as_follower(&first_record(leader_epoch, "b", bounds))
+    Follower::new(partition, LeaderEpoch(leader_epoch))
+        .append(&first_record(leader_epoch, "b", bounds))
         .unwrap();
     assert_eq!(partition.high_watermark(), Offset(1));
 }
@@ -176,8 +175,8 @@ async fn records_copied_as_a_follower_are_on_disk_before_a_leader_commits_more()
         high_watermark: Offset(0),
         log_start_offset: Offset(0),
     };
-    partition
-        .append_as_follower(&first_record(1, "a", bounds))
+    Follower::new(partition, LeaderEpoch(1))
+        .append(&first_record(1, "a", bounds))
         .unwrap();
     assert!(partition.awaits_flush());
 

@@ -7,7 +7,7 @@ use dohle_model::{BrokerId, Offset};
 use dohle_protocol::ErrorCode;
 use tokio::time::timeout;
 
-use super::{append, end, fetched, fixture, lead, offloaded};
+use super::{append, end, fetched, fixture, lead, offloaded, read};
 use crate::partition::fetch_waiters::{AwaitedEnd, FetchWaiter};
 use crate::partition::leading::append_queue::RequiredAcks;
 use crate::partition::leading::record_deletion::DeleteRecordsError;
@@ -35,7 +35,7 @@ async fn delete_records_raises_the_log_start_and_never_lowers_it() {
         (Offset(2), Some(Offset(2)))
     );
 
-    let below = partition.read(Offset(1), None, 1000, true).unwrap_err();
+    let below = read(partition, Offset(1), 1000).unwrap_err();
     assert_eq!(below.error_code(), ErrorCode::OffsetOutOfRange);
     assert_eq!(
         partition.delete_records(Some(Offset(1))).unwrap(),

@@ -16,6 +16,7 @@ use super::leadership::follow;
 use super::manager::{FOLDERS, Metadata, id, new_world, start, topic};
 use super::{Fixture, fixture, lead};
 use crate::partition::Partition;
+use crate::partition::following::Follower;
 use crate::partition::leading::append_completion::AppendCompletion;
 use crate::partition::leading::append_queue::RequiredAcks;
 use crate::partition::leading::refused_batches::RequestedTopic;
@@ -201,8 +202,8 @@ async fn batch_that_waited_for_its_commit_holds_up_later_ones_only_if_it_was_tru
         // The request's timeout does not end the wait of its batch.
         undecided.expire();
         follow(partition, 2);
-        partition
-            .truncate_as_follower(LeaderEpoch(2), || Offset(kept))
+        Follower::new(partition, LeaderEpoch(2))
+            .truncate(|| Offset(kept))
             .unwrap();
         lead(partition, &[1, 2], &[1, 2], 3);
         assert_eq!(send(&fixture, &[1, 0, 1]), expected);

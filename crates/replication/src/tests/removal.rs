@@ -20,9 +20,11 @@ use super::fetching::{LEADER, config, fetchers, next, response};
 use super::leadership::{copied, follow};
 use super::manager::{Metadata, folders_in, new_world, remove, start, topic};
 use super::{Fixture, append, end, fetched, fixture, lead};
-use crate::partition::following::{FetchedRecords, FollowedLeader, LeaderBounds};
+use crate::partition::Partition;
+use crate::partition::following::{FetchedRecords, FollowedLeader, Follower, LeaderBounds};
 use crate::partition::leading::append_completion::AppendCompletion;
 use crate::partition::leading::append_queue::RequiredAcks;
+use crate::partition::locked_log::LockedLog;
 use crate::partition::removal::{Removal, RemovalError};
 
 /// A leader with ten records in four segments, of which six are committed.
@@ -99,8 +101,8 @@ async fn forbidden_removal_fails_only_its_partition_and_keeps_the_files() {
     for (fixture, removal) in cases {
         let partition = &fixture.partition;
         let reason = removal.reason();
-        let before = (segments(&fixture), partition.offsets.current());
-        let result = partition.lock_log().remove(removal);
+        let before = (segments(&fixture), offsets(partition));
+        let result = LockedLog::for_test(partition).remove(removal);
         assert!(
             matches!(result, Err(RemovalError::Forbidden(_))),
             "{reason}: {result:?}"
@@ -111,11 +113,7 @@ async fn forbidden_removal_fails_only_its_partition_and_keeps_the_files() {
         );
 
         partition.apply_retention();
-        assert_eq!(
-            (segments(&fixture), partition.offsets.current()),
-            before,
-            "{reason}"
-        );
+        assert_eq!((segments(&fixture), offsets(partition)), before, "{reason}");
     }
 }
 
@@ -138,17 +136,13 @@ async fn removal_for_another_role_or_other_settings_does_nothing() {
     for (fixture, removal) in cases {
         let partition = &fixture.partition;
         let reason = removal.reason();
-        let before = (segments(&fixture), partition.offsets.current());
-        let result = partition.lock_log().remove(removal);
+        let before = (segments(&fixture), offsets(partition));
+        let result = LockedLog::for_test(partition).remove(removal);
         assert!(
             matches!(result, Err(RemovalError::Outdated)) && !partition.is_closed(),
             "{reason}: {result:?}"
         );
-        assert_eq!(
-            (segments(&fixture), partition.offsets.current()),
-            before,
-            "{reason}"
-        );
+        assert_eq!((segments(&fixture), offsets(partition)), before, "{reason}");
     }
 }
 
@@ -168,7 +162,9 @@ async fn high_watermark_stays_within_the_log_after_each_removal() {
         let fixture = follower().await;
         let reason = removal.reason();
         fixture.directory.take_high_watermarks_moved();
-        fixture.partition.lock_log().remove(removal).unwrap();
+        LockedLog::for_test(&fixture.partition)
+            .remove(removal)
+            .unwrap();
         assert_eq!(
             fixture.partition.high_watermark(),
             Offset(expected),
@@ -187,21 +183,28 @@ async fn high_watermark_stays_within_the_log_after_each_removal() {
 #[tokio::test(start_paused = true)]
 async fn follower_that_begins_after_the_end_of_its_leader_copies_everything() {
     let fixture = follower().await;
-    fixture
-        .partition
-        .restart_as_follower(LeaderEpoch(2), Offset(1000))
+    Follower::new(&fixture.partition, LeaderEpoch(2))
+        .restart(Offset(1000))
         .unwrap();
 
-    fixture
-        .partition
-        .truncate_as_follower(LeaderEpoch(2), || Offset(30))
+    Follower::new(&fixture.partition, LeaderEpoch(2))
+        .truncate(|| Offset(30))
         .unwrap();
     assert_eq!(end(&fixture.partition), Offset(0));
 }
 
-fn no_records(leader_epoch: i32, offset: i64, leaders: Range<i64>) -> FetchedRecords {
+fn offsets(partition: &Partition) -> [Offset; 4] {
+    let reader = partition.reader();
+    [
+        reader.log_start_offset(),
+        reader.local_log_start_offset(),
+        partition.high_watermark(),
+        reader.log_end_offset(),
+    ]
+}
+
+fn no_records(offset: i64, leaders: Range<i64>) -> FetchedRecords {
     FetchedRecords {
-        leader_epoch: LeaderEpoch(leader_epoch),
         offset: Offset(offset),
         sent_at: tokio::time::Instant::now(),
         records: Bytes::new(),
@@ -219,8 +222,8 @@ async fn empty_follower_that_was_away_copies_what_its_leader_has_before_it() {
         [(false, 10, 10), (false, 50, 50), (true, 10, 50)]
     {
         let Fixture { partition, .. } = &follower().await;
-        partition
-            .restart_as_follower(LeaderEpoch(2), Offset(50))
+        Follower::new(partition, LeaderEpoch(2))
+            .restart(Offset(50))
             .unwrap();
 
         let leader_epoch = LeaderEpoch(3);
@@ -231,8 +234,8 @@ async fn empty_follower_that_was_away_copies_what_its_leader_has_before_it() {
             was_in_sync,
         });
 
-        partition
-            .append_or_adopt_start(&no_records(3, 50, leader_start..75))
+        Follower::new(partition, LeaderEpoch(3))
+            .append_or_adopt_start(&no_records(50, leader_start..75))
             .unwrap();
         assert_eq!(
             partition.follower_position().unwrap().offset,
@@ -244,11 +247,11 @@ async fn empty_follower_that_was_away_copies_what_its_leader_has_before_it() {
 #[tokio::test(start_paused = true)]
 async fn follower_adopts_no_start_beyond_its_end() {
     let Fixture { partition, .. } = &follower().await;
-    partition
-        .append_as_follower(&no_records(2, 10, 0..10))
+    Follower::new(partition, LeaderEpoch(2))
+        .append(&no_records(10, 0..10))
         .unwrap();
-    partition
-        .append_as_follower(&no_records(2, 10, 1000..1000))
+    Follower::new(partition, LeaderEpoch(2))
+        .append(&no_records(10, 1000..1000))
         .unwrap();
     assert_eq!(partition.reader().log_start_offset(), Offset(0));
 }
@@ -257,9 +260,8 @@ async fn follower_adopts_no_start_beyond_its_end() {
 async fn records_beyond_those_in_the_bucket_are_set_aside() {
     for (offset, is_set_aside) in [(10, false), (6, true)] {
         let fixture = follower().await;
-        fixture
-            .partition
-            .follow_after(LeaderEpoch(2), &state(0, offset))
+        Follower::new(&fixture.partition, LeaderEpoch(2))
+            .continue_after(&state(0, offset))
             .unwrap();
 
         assert_eq!(
@@ -275,7 +277,9 @@ async fn records_beyond_those_in_the_bucket_are_set_aside() {
 #[tokio::test(start_paused = true)]
 async fn change_that_disorders_the_offsets_fails_its_partition_when_the_log_is_unlocked() {
     let fixture = leader().await;
-    fixture.partition.lock_log().truncate_to(Offset(3)).unwrap();
+    LockedLog::for_test(&fixture.partition)
+        .truncate_to(Offset(3))
+        .unwrap();
 
     let error = fixture
         .partition
@@ -364,12 +368,12 @@ async fn follower_deletes_the_segments_before_the_start_of_its_leader_at_once() 
             retention_ms,
             ..TopicConfig::clone(&partition.config())
         }));
-        partition
-            .append_as_follower(&no_records(2, 10, 0..10))
+        Follower::new(partition, LeaderEpoch(2))
+            .append(&no_records(10, 0..10))
             .unwrap();
 
-        partition
-            .append_as_follower(&no_records(2, 10, start..10))
+        Follower::new(partition, LeaderEpoch(2))
+            .append(&no_records(10, start..10))
             .unwrap();
         fixture.directory.pools().upkeep.run(|| ()).await;
 
@@ -393,7 +397,7 @@ async fn follower_keeps_an_active_segment_with_new_records_under_a_short_retenti
     lead(partition, &[1, 2], &[1, 2], 1);
 
     let mut builder = BatchBuilder::new(Compression::None);
-    builder.record(partition.environment.clock.now_ms(), None, None, &[]);
+    builder.record(fixture.environment.clock.now_ms(), None, None, &[]);
     let batch = ValidatedBatch::own(builder.build(), TransactionCheck::Nothing).unwrap();
     let completion = AppendCompletion::new(1);
     partition.enqueue_append(batch, RequiredAcks::Leader, &completion, 0, None);
@@ -401,8 +405,8 @@ async fn follower_keeps_an_active_segment_with_new_records_under_a_short_retenti
 
     follow(partition, 2);
     for start in [0, 1] {
-        partition
-            .append_as_follower(&no_records(2, 1, start..1))
+        Follower::new(partition, LeaderEpoch(2))
+            .append(&no_records(1, start..1))
             .unwrap();
     }
     fixture.directory.pools().upkeep.run(|| ()).await;
@@ -430,8 +434,8 @@ async fn in_sync_replica_whose_whole_log_has_expired_keeps_its_end_after_a_hand_
         was_in_sync: true,
     });
 
-    partition
-        .truncate_to_leader(leader_epoch, (LeaderEpoch(0), Offset(1)), Offset(0))
+    Follower::new(partition, leader_epoch)
+        .truncate_to_leader((LeaderEpoch(0), Offset(1)), Offset(0))
         .unwrap();
 
     let position = partition.follower_position().unwrap();

@@ -22,6 +22,7 @@ use crate::partition::Partition;
 use crate::partition::compacting::RunningCompaction;
 use crate::partition::following::FollowedLeader;
 use crate::partition::leading::leader_state::DELETES_RETAINED_FOR;
+use crate::partition::locked_log::LockedLog;
 use crate::replicating::replica_fetcher::ReplicaFetchers;
 
 const RETENTION: Duration = Duration::from_secs(60);
@@ -59,8 +60,7 @@ fn write(partition: &Partition, keys: &str) {
 
         let batch = ValidatedBatch::own(batch.build(), TransactionCheck::Nothing).unwrap();
         let epoch = partition.leader_epoch().unwrap();
-        partition
-            .lock_log()
+        LockedLog::for_test(partition)
             .append_as_leader(&[&batch], epoch, 1)
             .remove(0)
             .unwrap();
@@ -107,7 +107,7 @@ fn keys(partition: &Partition) -> String {
 /// Writes the key `z`, and compacts the whole log.
 fn compact(partition: &Partition) {
     write(partition, "z");
-    partition.lock_log().roll(1).unwrap();
+    LockedLog::for_test(partition).roll(1).unwrap();
 
     let running = RunningCompaction::begin(partition).unwrap().unwrap();
     let compaction = running.work();
@@ -127,8 +127,7 @@ fn compact(partition: &Partition) {
         let segment = compaction
             .rewrite(group, &keys, &mut transactions, &|_| true)
             .unwrap();
-        partition
-            .lock_log()
+        LockedLog::for_test(partition)
             .replace_segments(&segment)
             .unwrap()
             .unwrap();

@@ -17,7 +17,7 @@ use super::{Fixture, append, end, fetched, fixture, lead};
 use crate::directories::disk_reserve::DirectorySpace;
 use crate::directories::set_aside::SetAsideRetention;
 use crate::partition::Partition;
-use crate::partition::following::{FetchedRecords, FollowedLeader, LeaderBounds};
+use crate::partition::following::{FetchedRecords, FollowedLeader, Follower, LeaderBounds};
 use crate::partition::leading::append_queue::RequiredAcks;
 
 /// A log of ten records, of which a segment has three. They are long past their retention.
@@ -73,8 +73,8 @@ fn delete(
 
 fn truncate(Fixture { partition, .. }: &Fixture, offset: i64) {
     follow(partition, 1);
-    partition
-        .truncate_as_follower(LeaderEpoch(1), || Offset(offset))
+    Follower::new(partition, LeaderEpoch(1))
+        .truncate(|| Offset(offset))
         .unwrap();
     assert_eq!(end(partition), Offset(offset));
 }
@@ -127,8 +127,8 @@ async fn follower_that_has_deleted_the_first_diverging_records_copies_the_whole_
     follow(partition, 2);
 
     // This log has forgotten that the epoch has ended at 10 here.
-    partition
-        .truncate_to_leader(LeaderEpoch(2), (LeaderEpoch(0), Offset(20)), Offset(3))
+    Follower::new(partition, LeaderEpoch(2))
+        .truncate_to_leader((LeaderEpoch(0), Offset(20)), Offset(3))
         .unwrap();
     assert_eq!(
         (partition.reader().log_start_offset(), end(partition)),
@@ -294,8 +294,8 @@ async fn follower_sets_aside_what_lies_before_the_start_of_a_new_leader_unless_i
         follow(partition, leader_epoch.0);
 
         if start > 10 {
-            partition
-                .restart_as_follower(leader_epoch, Offset(start))
+            Follower::new(partition, leader_epoch)
+                .restart(Offset(start))
                 .unwrap();
         } else {
             let bounds = LeaderBounds {
@@ -303,14 +303,15 @@ async fn follower_sets_aside_what_lies_before_the_start_of_a_new_leader_unless_i
                 log_start_offset: Offset(start),
             };
             let fetched = FetchedRecords {
-                leader_epoch,
                 offset: Offset(10),
                 sent_at: Instant::now(),
                 records: Bytes::new(),
                 bounds,
             };
 
-            partition.append_or_adopt_start(&fetched).unwrap();
+            Follower::new(partition, leader_epoch)
+                .append_or_adopt_start(&fetched)
+                .unwrap();
         }
 
         fixture.disk.power_loss();
@@ -426,9 +427,8 @@ async fn truncated_records_may_be_the_last_copy_unless_they_were_on_their_way_at
         };
 
         fixture.partition.follow(followed);
-        fixture
-            .partition
-            .truncate_as_follower(leader_epoch, || Offset(offset))
+        Follower::new(&fixture.partition, leader_epoch)
+            .truncate(|| Offset(offset))
             .unwrap();
 
         let sizes = fixture.directory.set_aside_sizes();
@@ -463,8 +463,8 @@ async fn records_before_the_start_of_a_new_leader_may_be_the_last_copy_if_the_re
             was_in_sync,
         });
 
-        partition
-            .restart_as_follower(leader_epoch, Offset(10))
+        Follower::new(partition, leader_epoch)
+            .restart(Offset(10))
             .unwrap();
 
         let sizes = directory.set_aside_sizes();
@@ -485,8 +485,8 @@ async fn set_a_record_aside(partition: &Partition) {
         .unwrap();
 
     follow(partition, 1);
-    partition
-        .truncate_as_follower(LeaderEpoch(1), || Offset(0))
+    Follower::new(partition, LeaderEpoch(1))
+        .truncate(|| Offset(0))
         .unwrap();
 }
 

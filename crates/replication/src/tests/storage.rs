@@ -10,7 +10,7 @@ use dohle_model::Offset;
 use dohle_protocol::ErrorCode;
 use dohle_seams::Disk;
 
-use super::{append, end, fixture, lead, offloaded, open, seeded_fixture, start_append};
+use super::{append, end, fixture, lead, offloaded, open, read, seeded_fixture, start_append};
 use crate::partition::PartitionError;
 use crate::partition::leading::append_queue::RequiredAcks;
 
@@ -45,7 +45,7 @@ async fn failed_write_takes_the_directory_offline_and_appends_nothing() {
         "the directory stays offline"
     );
     assert!(matches!(
-        fixture.partition.read(Offset(0), None, 1, true),
+        read(&fixture.partition, Offset(0), 1),
         Err(PartitionError::Offline(_))
     ));
 }
@@ -156,10 +156,7 @@ async fn missing_segment_only_affects_its_own_records() {
         .remove_file(Path::new("/data/orders-0/00000000000000000001.log"))
         .unwrap();
 
-    let error = fixture
-        .partition
-        .read(Offset(1), None, 100, true)
-        .unwrap_err();
+    let error = read(&fixture.partition, Offset(1), 100).unwrap_err();
     assert_eq!(error.error_code(), ErrorCode::CorruptMessage, "{error}");
     assert!(
         error
@@ -169,10 +166,7 @@ async fn missing_segment_only_affects_its_own_records() {
     );
 
     for offset in [0, 2] {
-        fixture
-            .partition
-            .read(Offset(offset), None, 100, true)
-            .unwrap();
+        read(&fixture.partition, Offset(offset), 100).unwrap();
     }
 
     append(&fixture.partition, "d", RequiredAcks::All)
@@ -187,10 +181,7 @@ async fn missing_segment_only_affects_its_own_records() {
     .await
     .unwrap();
 
-    let error = fixture
-        .partition
-        .read(Offset(1), None, 100, true)
-        .unwrap_err();
+    let error = read(&fixture.partition, Offset(1), 100).unwrap_err();
     assert!(
         matches!(error, PartitionError::Read(ReadError::OutOfRange { .. })),
         "{error}"
@@ -210,15 +201,12 @@ async fn failed_read_takes_the_directory_offline() {
         .disk
         .break_file(Path::new("/data/orders-0/00000000000000000000.log"));
 
-    let error = fixture
-        .partition
-        .read(Offset(0), None, 100, true)
-        .unwrap_err();
+    let error = read(&fixture.partition, Offset(0), 100).unwrap_err();
     assert_eq!(error.error_code(), ErrorCode::KafkaStorageError, "{error}");
 
     fixture.failures.changed().await.unwrap();
     assert!(matches!(
-        fixture.partition.read(Offset(1), None, 1, true),
+        read(&fixture.partition, Offset(1), 1),
         Err(PartitionError::Offline(_))
     ));
 }
@@ -272,10 +260,7 @@ async fn running_out_of_files_is_not_a_disk_failure() {
             .unwrap_err();
         assert_eq!(error.error_code(), ErrorCode::KafkaStorageError);
 
-        let error = fixture
-            .partition
-            .read(Offset(0), None, 100, true)
-            .map(|slice| slice.size_bytes);
+        let error = read(&fixture.partition, Offset(0), 100).map(|slice| slice.size_bytes);
         assert!(error.is_err() || fixture.disk.open_files() > 0);
 
         offloaded(&fixture, |partition| partition.flush_log())

@@ -8,6 +8,7 @@ use dohle_protocol::ErrorCode;
 
 use super::{Fixture, append, fixture, start_append};
 use crate::partition::leading::append_queue::RequiredAcks;
+use crate::partition::locked_log::LockedLog;
 
 const MIB: u64 = 1 << 20;
 
@@ -44,7 +45,10 @@ async fn only_finished_chunks_are_written_back_and_they_do_not_count_as_flushed(
 
     append_large(&fixture, 1).await;
     assert_eq!(writebacks(&fixture).await, [MIB, 2 * MIB]);
-    assert_eq!(fixture.partition.lock_log().recovery_point(), Offset(0));
+    assert_eq!(
+        LockedLog::for_test(&fixture.partition).recovery_point(),
+        Offset(0)
+    );
 }
 
 #[tokio::test(start_paused = true)]

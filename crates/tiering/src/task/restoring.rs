@@ -9,7 +9,7 @@ use bytes::Bytes;
 use dohle_bucket::BucketError;
 use dohle_log::LogState;
 use dohle_model::{LeaderEpoch, Offset};
-use dohle_replication::{Conduct, RestoredStart, Situation, Wait, conduct};
+use dohle_replication::{Conduct, Restore, RestoredStart, Situation, Wait, conduct};
 use futures_util::{FutureExt, StreamExt, stream};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
@@ -92,7 +92,7 @@ impl ReplicaTask {
             Err(error) => return Err(error),
         }
 
-        self.on_disk(move |partition| partition.finish_restoring(epoch))
+        self.on_disk(move |partition| Restore::new(partition, epoch).finish())
             .await
     }
 
@@ -424,7 +424,7 @@ impl ReplicaTask {
     }
 
     async fn restart(&self, epoch: LeaderEpoch, start: RestoredStart) -> Result<(), TieringError> {
-        self.on_disk(move |partition| partition.restart_from_bucket(epoch, &start))
+        self.on_disk(move |partition| Restore::new(partition, epoch).restart(&start))
             .await
     }
 
@@ -436,7 +436,7 @@ impl ReplicaTask {
         end: Offset,
     ) -> Result<(), TieringError> {
         let batches = batches_in(batches, &(self.log_end().offset..end));
-        self.on_disk(move |partition| partition.append_restored(epoch, &batches))
+        self.on_disk(move |partition| Restore::new(partition, epoch).append(&batches))
             .await
     }
 }

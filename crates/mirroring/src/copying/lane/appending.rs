@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dohle_metadata::mirrors::MirrorTopic;
-use dohle_model::Offset;
+use dohle_model::{LeaderEpoch, Offset};
 use dohle_protocol::messages::fetch_response::PartitionData;
 use dohle_protocol::mirrors::MirrorFailureCause;
-use dohle_replication::{MirrorError, MirrorPosition};
+use dohle_replication::{
+    LeaderState, MirrorError, MirrorPosition, MirrorWriter, Partition, Removal,
+};
 use dohle_seams::OffloadExt;
 use tokio::time::Instant;
 
@@ -25,7 +27,7 @@ impl LanePartition {
     pub(super) fn fetch_offset(&mut self) -> Result<Option<Offset>, CopyError> {
         let cursor = self.cursor.as_mut().ok_or(MirrorError::Outdated)?;
         let partition = &self.route.led.partition;
-        if let Some(obstacle) = partition.mirror_obstacle() {
+        if let Some(obstacle) = obstacle(partition) {
             return Err(CopyError::Transient(obstacle.to_owned()));
         }
 
@@ -210,7 +212,7 @@ impl LedPartition {
                 .directory()
                 .pools()
                 .upkeep
-                .spawn(Box::new(move || changed.raise_mirrored_start(epoch, start)));
+                .spawn(Box::new(move || raise_start(&changed, epoch, start)));
         }
     }
 
@@ -227,15 +229,40 @@ impl LedPartition {
         };
         if let Some(appended) = self
             .partition
-            .try_disk(|| self.partition.append_mirrored(at, &batches, source_end))
+            .try_disk(|| MirrorWriter::new(&self.partition, at).append(&batches, source_end))
         {
             return appended;
         }
 
         let partition = Arc::clone(&self.partition);
         let workers = Arc::clone(&shared.environment.workers);
-        let append =
-            move || workers.measure(|| partition.append_mirrored(at, &batches, source_end));
+        let append = move || {
+            workers.measure(|| MirrorWriter::new(&partition, at).append(&batches, source_end))
+        };
         self.partition.directory().pools().appends.run(append).await
     }
+}
+
+/// Why the mirror of a partition should not fetch now, if it should not.
+fn obstacle(partition: &Partition) -> Option<&'static str> {
+    if partition.directory().is_almost_full() {
+        return Some("The disk of the leader is almost full.");
+    }
+
+    let lacks_replicas =
+        partition.with_leader(LeaderState::has_enough_insync_replicas) == Some(false);
+    lacks_replicas.then_some("Too few replicas are in sync.")
+}
+
+/// Adopts the log start offset of the source as far as records are committed, unless `epoch` has ended. Blocks.
+fn raise_start(partition: &Partition, epoch: LeaderEpoch, start: Offset) {
+    // An error has taken the partition offline.
+    let _ = partition.remove_records(|| {
+        let is_current = partition.mirror_epoch() == Some(epoch);
+        is_current.then(|| Removal::SourceStart {
+            start: start.min(partition.high_watermark()),
+        })
+    });
+
+    partition.wake_watchers();
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use dohle_log::is_for_skipped_offsets;
+use dohle_log::{Waiting, is_for_skipped_offsets};
 use dohle_metadata::Image;
 use dohle_metadata::config_resource_type::TOPIC;
 use dohle_metadata::mirrors::{CLEANUP_POLICY, RETENTION_LIMITS};
@@ -17,7 +17,8 @@ use dohle_protocol::messages::{
     DescribeConfigsRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest,
 };
 use dohle_protocol::mirrors::MirrorFailureCause;
-use dohle_replication::PartitionKey;
+use dohle_protocol::record_batch::BatchHeader;
+use dohle_replication::{Partition, PartitionError, PartitionKey};
 use dohle_seams::OffloadExt;
 use tokio::time::Instant;
 
@@ -33,6 +34,28 @@ const EARLIEST: i64 = -2;
 /// A leader in an earlier epoch than that of the last record may only be outdated. These attempts take ten seconds.
 const OUTDATED_LEADER_ATTEMPTS: u32 = 8;
 
+/// The header of the local batch that ends at `end`, if there is one. Blocks.
+fn batch_before(partition: &Partition, end: Offset) -> Result<Option<BatchHeader>, PartitionError> {
+    let reader = partition.reader();
+    let last = end.plus(-1);
+    if last < reader.local_log_start_offset() {
+        return Ok(None);
+    }
+
+    let bytes = reader
+        .read(last, 0, end, true, Waiting::ForDisk)
+        .and_then(|slice| {
+            let bytes = slice.file.read_region(
+                slice.position,
+                slice.size_bytes.min(BatchHeader::SIZE_BYTES),
+            );
+            bytes.map_err(|error| reader.slice_error(last, error))
+        });
+    let bytes = bytes.map_err(|error| partition.read_error(error))?;
+
+    Ok(BatchHeader::decode(&bytes).ok())
+}
+
 /// Reads the end of a partition's log. Blocks.
 fn log_end(led: &LedPartition, image: &Image) -> Result<LogEnd, CopyError> {
     if led.partition.mirror_epoch() != Some(led.leader_epoch) {
@@ -42,7 +65,7 @@ fn log_end(led: &LedPartition, image: &Image) -> Result<LogEnd, CopyError> {
     let reader = led.partition.reader();
     let offset = led.partition.reader().log_end_offset();
     let unreadable = |error| CopyError::Transient(format!("The log cannot be read: {error}."));
-    let batch = led.partition.batch_before(offset).map_err(unreadable)?;
+    let batch = batch_before(&led.partition, offset).map_err(unreadable)?;
     let topic = image.mirrors().topic(led.partition.topic_id());
 
     Ok(LogEnd {

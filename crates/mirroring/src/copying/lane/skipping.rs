@@ -6,7 +6,7 @@ use dohle_metadata::Image;
 use dohle_metadata::mirrors::MirrorFailure;
 use dohle_model::{LeaderEpoch, Offset};
 use dohle_protocol::mirrors::{MirrorFailureCause, is_repartition_topic};
-use dohle_replication::{MirrorError, MirrorPosition};
+use dohle_replication::{MirrorError, MirrorPosition, MirrorWriter};
 use dohle_seams::OffloadExt;
 
 use super::CopyError;
@@ -96,7 +96,7 @@ impl LedPartition {
             leader_epoch: self.leader_epoch,
             end,
         };
-        let pass = move || partition.pass_mirrored(at, to, epoch, aborts);
+        let pass = move || MirrorWriter::new(&partition, at).pass(to, epoch, aborts);
         let passed = self.partition.directory().pools().upkeep.run(pass).await?;
         if passed.is_some() {
             let topic_partition = self.partition.topic_partition();
@@ -155,7 +155,7 @@ impl LedPartition {
             leader_epoch: self.leader_epoch,
             end,
         };
-        let skip = move || partition.skip_mirrored(at, failure.recovery_offset);
+        let skip = move || MirrorWriter::new(&partition, at).skip(failure.recovery_offset);
         Ok(self.partition.directory().pools().upkeep.run(skip).await?)
     }
 }

@@ -16,14 +16,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_log::{FollowError, PartitionLog, ReplacementFolder, batch_headers};
-use dohle_model::{LeaderEpoch, Offset};
+use dohle_model::Offset;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 pub(crate) use self::progress::{DeleteRetention, FetchRound, GapLease};
 use self::progress::{Outcome, ResyncProgress};
 use crate::partition::Partition;
-use crate::partition::following::{Destination, FetchedRecords, FollowerPosition, FollowingError};
+use crate::partition::following::{
+    Destination, FetchedRecords, Follower, FollowerPosition, FollowingError,
+};
 use crate::partition::removal::Removal;
 use crate::traffic::rate_limit::RateLimit;
 
@@ -72,28 +74,58 @@ impl Resync {
             ..old
         }
     }
+
+    /// Removes the files of a resync that has been given up.
+    pub(in crate::partition) fn remove_in_background(self: Arc<Self>, partition: &Partition) {
+        let Some(this) = partition.this.upgrade().filter(|this| !this.is_closed()) else {
+            return;
+        };
+
+        partition.directory().pools().deletions.spawn(Box::new(move || {
+            let _flushing = this.flushing.lock();
+
+            // A later resync uses the same folder, and clears it itself.
+            if let Some((folder, _)) = self.copy.lock().take()
+                && !this.is_resyncing()
+                && !this.is_closed()
+                && let Err(error) = folder.remove()
+            {
+                let topic_partition = this.topic_partition();
+                tracing::warn!(%topic_partition, %error, "cannot remove an incomplete copy before the next start");
+            }
+        }));
+    }
 }
 
 impl Partition {
     /// Whether this follower is copying the partition again.
     pub(crate) fn is_resyncing(&self) -> bool {
-        self.follower_state()
+        self.role
+            .follower()
             .is_some_and(|follower| follower.resync.is_some())
     }
 
+    /// The limit for copying this replica again, if that is a repair.
+    pub(crate) fn resync_limit(&self) -> Option<&RateLimit> {
+        let limit = self.shared.repair_limit.get()?;
+        self.reader().has_unreadable_records().then_some(&**limit)
+    }
+}
+
+impl Follower<'_> {
     /// Makes this follower copy its leader's log again, at least the given `offsets`.
-    pub(crate) fn begin_resync(
+    pub(super) fn begin_resync(
         &self,
         log: &mut PartitionLog,
         offsets: Range<Offset>,
         reason: &str,
     ) {
-        let topic_partition = self.topic_partition();
-        let log_end_offset = self.reader().log_end_offset().0;
+        let topic_partition = self.partition.topic_partition();
+        let log_end_offset = self.partition.reader().log_end_offset().0;
         tracing::info!(%topic_partition, log_end_offset, reason, "copying a partition again from its leader");
         log.forget_compaction();
 
-        if let Some(mut follower) = self.follower_state_mut() {
+        if let Some(mut follower) = self.partition.role.follower_mut() {
             let progress = ResyncProgress::new(offsets.start);
             let state = Mutex::new(ResyncState {
                 progress,
@@ -108,64 +140,45 @@ impl Partition {
         }
     }
 
-    /// Gives up the resync of a leader epoch, if there is one. The follower goes on from the end of its old log.
-    pub(crate) fn cancel_resync(&self, leader_epoch: LeaderEpoch) {
-        let cancelled = match self.follower_state_mut() {
-            Some(mut follower) if follower.followed.leader_epoch == leader_epoch => {
+    /// Gives up the resync of this leader epoch, if there is one. The follower goes on from the end of its old log.
+    pub(crate) fn cancel_resync(&self) {
+        let cancelled = match self.partition.role.follower_mut() {
+            Some(mut follower) if follower.followed.leader_epoch == self.leader_epoch => {
                 follower.resync.take()
             }
             _ => None,
         };
 
         if let Some(cancelled) = cancelled {
-            self.remove_copy_in_background(cancelled);
+            cancelled.remove_in_background(self.partition);
         }
-    }
-
-    /// Removes the files of a resync that has been given up.
-    pub(crate) fn remove_copy_in_background(&self, resync: Arc<Resync>) {
-        let Some(this) = self.this.upgrade().filter(|this| !this.is_closed()) else {
-            return;
-        };
-
-        self.directory().pools().deletions.spawn(Box::new(move || {
-            let _flushing = this.flushing.lock();
-
-            // A later resync uses the same folder, and clears it itself.
-            if let Some((folder, _)) = resync.copy.lock().take()
-                && !this.is_resyncing()
-                && !this.is_closed()
-                && let Err(error) = folder.remove()
-            {
-                let topic_partition = this.topic_partition();
-                tracing::warn!(%topic_partition, %error, "cannot remove an incomplete copy before the next start");
-            }
-        }));
     }
 
     /// Applies a response to a fetch of the resync. Blocks.
     pub(crate) fn continue_resync(&self, fetched: &FetchedRecords) -> Result<(), FollowingError> {
-        let _flushing = self.flushing.lock();
-        let now_ms = self.environment.clock.now_ms();
-        let folder = self.as_follower(fetched.leader_epoch, |log| {
+        let _flushing = self.partition.flushing.lock();
+        let now_ms = self.partition.environment.clock.now_ms();
+        let folder = self.change_log(|log| {
             self.follow_start(log, fetched.bounds.log_start_offset)?;
-            Ok(log.replacement_folder(self.topic_id(), now_ms))
+            Ok(log.replacement_folder(self.partition.topic_id(), now_ms))
         })?;
 
         let current = self
-            .follower_state()
+            .partition
+            .role
+            .follower()
             .and_then(|it| Some((it.followed, it.resync.clone()?)));
         let (followed, resync) = current.ok_or(FollowingError::Overtaken)?;
 
         let mut progress = resync.state.lock().progress;
-        let has_later_epoch = followed.leader_epoch > fetched.leader_epoch
+        let has_later_epoch = followed.leader_epoch > self.leader_epoch
             || batch_headers(&fetched.records)
-                .any(|header| header.partition_leader_epoch > fetched.leader_epoch.0);
+                .any(|header| header.partition_leader_epoch > self.leader_epoch.0);
         if has_later_epoch || progress.fetch_offset() != fetched.offset {
             return Err(FollowingError::Overtaken);
         }
 
-        if let Some(limit) = self.resync_limit() {
+        if let Some(limit) = self.partition.resync_limit() {
             limit.record(fetched.records.len());
         }
 
@@ -176,7 +189,7 @@ impl Partition {
         let required_end = fetched
             .bounds
             .high_watermark
-            .max(self.reader().log_end_offset())
+            .max(self.partition.reader().log_end_offset())
             .max(resync.end_min);
         let outcome = stored.map(|()| {
             progress.advance(
@@ -201,7 +214,7 @@ impl Partition {
             }
             Ok(Outcome::Outdated) => {
                 tracing::warn!(
-                    topic_partition = %self.topic_partition(),
+                    topic_partition = %self.partition.topic_partition(),
                     "the leader has compacted the partition while it was copied; beginning again. If this repeats, raise \
                      delete.retention.ms or the replication throttle"
                 );
@@ -228,7 +241,7 @@ impl Partition {
 
         let result = result.and(folder.remove().map_err(FollowingError::from));
         if let Err(FollowingError::Append(FollowError::Storage(error))) = &result {
-            self.fail(error);
+            self.partition.fail(error);
         }
 
         result
@@ -250,8 +263,9 @@ impl Partition {
         let (known, copy) = match copy {
             Some(copy) => copy,
             none => {
-                self.directory()
-                    .forget_cleaned_end(self.topic_partition())?;
+                self.partition
+                    .directory()
+                    .forget_cleaned_end(self.partition.topic_partition())?;
                 none.insert((folder.clone(), folder.create(fetched.offset)?))
             }
         };
@@ -260,10 +274,10 @@ impl Partition {
             return Err(FollowingError::Overtaken);
         }
 
-        let operation = self.directory().operation();
+        let operation = self.partition.directory().operation();
 
         if are_new {
-            self.append_fetched(copy, fetched, self.environment.clock.now_ms())?;
+            self.append_fetched(copy, fetched, self.partition.environment.clock.now_ms())?;
         }
 
         if copy.take_rolled() {
@@ -277,14 +291,21 @@ impl Partition {
     /// Checks that the copy leaves room for producers. Its final size is unknown, so it gives way only when it gets
     /// there.
     fn check_room_for_copy(&self, copied_bytes: u64, new_bytes: u64) -> Result<(), FollowingError> {
-        let mut space = self.directory().read_space(&*self.environment.disk)?;
+        let mut space = self
+            .partition
+            .directory()
+            .read_space(&*self.partition.environment.disk)?;
         let required_bytes = space.resume_bytes() + new_bytes;
         let missing_bytes = required_bytes.saturating_sub(space.usable_bytes);
-        if missing_bytes > 0 && self.directory().set_aside_bytes() > 0 {
+        if missing_bytes > 0 && self.partition.directory().set_aside_bytes() > 0 {
             // Otherwise the log that the last resync has set aside could keep this replica out of sync for days.
-            self.directory()
-                .delete_replaced(&self.environment, missing_bytes);
-            space = self.directory().read_space(&*self.environment.disk)?;
+            self.partition
+                .directory()
+                .delete_replaced(&self.partition.environment, missing_bytes);
+            space = self
+                .partition
+                .directory()
+                .read_space(&*self.partition.environment.disk)?;
         }
 
         if space.usable_bytes >= required_bytes {
@@ -295,8 +316,8 @@ impl Partition {
         let error = FollowingError::NoRoomForResync {
             needed_bytes: required_bytes + copied_bytes + copied_bytes / 4,
         };
-        let topic_partition = self.topic_partition();
-        let directory = self.directory().path().display();
+        let topic_partition = self.partition.topic_partition();
+        let directory = self.partition.directory().path().display();
         tracing::warn!(%topic_partition, %directory, %error, "a replica stays out of sync until its disk has room");
 
         Err(error)
@@ -309,13 +330,13 @@ impl Partition {
         fetched: &FetchedRecords,
         lease: GapLease,
     ) -> Result<(), FollowingError> {
-        let operation = self.directory().operation();
+        let operation = self.partition.directory().operation();
         copy.close_reporting(|| operation.advance())?;
 
-        self.as_follower(fetched.leader_epoch, |log| {
+        self.change_log(|log| {
             log.remove(Removal::Resync(Box::new(copy)))?;
 
-            if let Some(mut follower) = self.follower_state_mut() {
+            if let Some(mut follower) = self.partition.role.follower_mut() {
                 follower.resync = None;
                 follower.lease = lease;
             }
@@ -326,41 +347,32 @@ impl Partition {
         })?;
 
         tracing::info!(
-            topic_partition = %self.topic_partition(),
-            size_bytes = self.reader().size_bytes(),
-            log_end_offset = self.reader().log_end_offset().0,
+            topic_partition = %self.partition.topic_partition(),
+            size_bytes = self.partition.reader().size_bytes(),
+            log_end_offset = self.partition.reader().log_end_offset().0,
             "replaced a log with its new copy"
         );
 
         Ok(())
     }
 
-    /// The limit for copying this replica again, if that is a repair.
-    pub(crate) fn resync_limit(&self) -> Option<&RateLimit> {
-        let limit = self.shared.repair_limit.get()?;
-        self.reader().has_unreadable_records().then_some(&**limit)
+    /// Copies a damaged log again from `start` on, unless the leader epoch has ended. Blocks.
+    pub(crate) fn begin_resync_for_repair(&self, start: Offset) {
+        // If the leader has changed, the next round of repairs begins again.
+        let _ = self.change_log(|log| {
+            self.begin_resync(log, start..start, "this log has damaged records");
+            Ok(())
+        });
+        self.partition.directory().notify();
     }
 
     /// Cancels a running resync. A copy from a damaged leader would never end, and keep this replica from following
     /// meanwhile.
     pub(crate) fn end_resync_for_repair(&self) {
-        let leader_epoch = self.followed().map(|it| it.leader_epoch);
-        if let Some(leader_epoch) = leader_epoch
-            && self.is_resyncing()
-        {
-            self.cancel_resync(leader_epoch);
-            self.mark();
-            self.directory().notify();
+        if self.partition.is_resyncing() {
+            self.cancel_resync();
+            self.partition.mark();
+            self.partition.directory().notify();
         }
-    }
-
-    /// Copies a damaged log again from `start` on, unless the leader epoch has ended. Blocks.
-    pub(crate) fn begin_resync_for_repair(&self, leader_epoch: LeaderEpoch, start: Offset) {
-        // If the leader has changed, the next round of repairs begins again.
-        let _ = self.as_follower(leader_epoch, |log| {
-            self.begin_resync(log, start..start, "this log has damaged records");
-            Ok(())
-        });
-        self.directory().notify();
     }
 }

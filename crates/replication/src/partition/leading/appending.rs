@@ -13,9 +13,9 @@ use dohle_model::LeaderEpoch;
 use dohle_protocol::validation::ValidatedBatch;
 
 use crate::directories::hosted_directory::is_no_space;
-use crate::partition::Partition;
 use crate::partition::leading::append_completion::{AppendCompletion, ProduceError};
 use crate::partition::leading::append_queue::{PendingAppend, RequiredAcks, WrittenAppend};
+use crate::partition::{CloseReason, Partition};
 use crate::traffic::TopicCount;
 
 /// Who drains a queue.
@@ -51,29 +51,57 @@ impl Partition {
 
     /// Writes the queued appends, unless another caller holds the log: that one will write them.
     pub fn drain_appends(&self) {
-        self.drain_here(Writer::Producer);
+        let appender = Appender {
+            partition: self,
+            writer: Writer::Producer,
+        };
+        appender.drain_here();
     }
 
     /// Like [`Self::drain_appends`], for a task that partitions in other log directories depend on, so that it must not
     /// block even once. If there are such directories, this costs a change of threads.
     pub fn drain_appends_without_blocking(&self) {
         if self.has_other_directories() {
-            self.drain_in_pool()
+            Appender::for_others(self).drain_in_pool()
         } else {
             self.drain_appends()
         }
     }
 
-    /// Writes the appends that were queued while the caller held the log.
-    pub(crate) fn drain_appends_of_others(&self) {
-        if !self.appends.is_empty() {
-            self.drain_here(Writer::Other);
+    /// Why records of producers are refused, if they are. Records of internal topics are accepted as long as there is
+    /// any room.
+    pub(in crate::partition) fn refusal_for_space(&self) -> Option<ProduceError> {
+        let is_refused =
+            self.directory().is_almost_full() && !self.topic_partition().topic.is_internal();
+        is_refused.then(|| ProduceError::NoSpace(self.directory().refusal().into()))
+    }
+}
+
+/// The task or thread that takes the queued appends of a partition, and writes or refuses them.
+pub(in crate::partition) struct Appender<'a> {
+    pub(super) partition: &'a Partition,
+    writer: Writer,
+}
+
+impl<'a> Appender<'a> {
+    /// An appender for batches that other tasks have queued.
+    pub(in crate::partition) fn for_others(partition: &'a Partition) -> Self {
+        Self {
+            partition,
+            writer: Writer::Other,
         }
     }
 
-    fn drain_here(&self, writer: Writer) {
+    /// Writes the queued appends, if there are any.
+    pub(in crate::partition) fn drain(&self) {
+        if !self.partition.appends.is_empty() {
+            self.drain_here();
+        }
+    }
+
+    fn drain_here(&self) {
         loop {
-            match self.try_disk(|| self.write_queued(writer)) {
+            match self.partition.try_disk(|| self.write_queued()) {
                 Some(true) => {}
                 Some(false) => return,
                 None => return self.drain_in_pool(),
@@ -86,68 +114,70 @@ impl Partition {
     fn drain_in_pool(&self) {
         self.refuse_if_closed();
 
-        let Some(this) = self.this.upgrade() else {
+        let Some(this) = self.partition.this.upgrade() else {
             return;
         };
-        if self.is_drain_queued.swap(true, Ordering::AcqRel) {
+        if self.partition.is_drain_queued.swap(true, Ordering::AcqRel) {
             return;
         }
 
-        self.directory().pools().appends.spawn(Box::new(move || {
-            this.is_drain_queued.swap(false, Ordering::AcqRel);
+        self.partition
+            .directory()
+            .pools()
+            .appends
+            .spawn(Box::new(move || {
+                this.is_drain_queued.swap(false, Ordering::AcqRel);
 
-            // Other partitions may use the thread before the next write.
-            let has_more = this
-                .environment
-                .workers
-                .measure(|| this.write_queued(Writer::Other));
-            if has_more {
-                this.drain_in_pool();
-            }
-        }));
+                // Other partitions may use the thread before the next write.
+                let appender = Appender::for_others(&this);
+                let has_more = this.environment.workers.measure(|| appender.write_queued());
+                if has_more {
+                    appender.drain_in_pool();
+                }
+            }));
     }
 
     /// Refuses the queued appends of a closed partition. Appends that arrive just after the partition was closed must
     /// not wait for a thread that may hang with its disk.
     fn refuse_if_closed(&self) {
-        if self.is_closed() {
+        if self.partition.is_closed() {
             self.refuse_arrived(&self.why_not_appending());
         }
     }
 
     /// Refuses the appends that wait for the log.
-    pub(crate) fn refuse_arrived(&self, error: &ProduceError) {
-        for append in self.appends.take_arrived() {
+    pub(in crate::partition) fn refuse_arrived(&self, error: &ProduceError) {
+        for append in self.partition.appends.take_arrived() {
             self.refuse(append, error.clone());
         }
     }
 
     /// Performs one gathered write, unless another caller holds the log. Returns whether another one has to follow.
-    fn write_queued(&self, writer: Writer) -> bool {
-        let Some(mut log) = self.try_lock_for_appends() else {
+    fn write_queued(&self) -> bool {
+        let Some(mut log) = self.partition.log.try_lock() else {
             self.refuse_if_closed();
             return false;
         };
 
-        let pending = self.appends.take_arrived();
+        let pending = self.partition.appends.take_arrived();
         if !pending.is_empty() {
-            if writer == Writer::Other {
-                self.appends.set_being_written(&pending);
+            if self.writer == Writer::Other {
+                self.partition.appends.set_being_written(&pending);
             }
             self.append(&mut log, pending);
-            if writer == Writer::Other {
-                self.appends.set_being_written(&[]);
+            if self.writer == Writer::Other {
+                self.partition.appends.set_being_written(&[]);
             }
         }
 
         drop(log);
 
         // A caller that queued a batch while the lock was held did not wait for it, so check again after unlocking.
-        !self.appends.is_empty()
+        !self.partition.appends.is_empty()
     }
 
     fn append(&self, log: &mut PartitionLog, mut pending: Vec<PendingAppend>) {
-        let standing = self.leader_state().map(|state| {
+        let standing = self.partition.role.leader().map(|state| {
             let is_outdated = |append: &mut PendingAppend| {
                 append.only_in.is_some_and(|epoch| !state.includes(epoch))
             };
@@ -173,7 +203,7 @@ impl Partition {
             return;
         };
 
-        if let Some(refusal) = self.refusal_for_space() {
+        if let Some(refusal) = self.partition.refusal_for_space() {
             // Open transactions can still end.
             let refused = pending.extract_if(.., |append| !append.batch.header.is_control());
             refused.for_each(|append| self.refuse(append, refusal.clone()));
@@ -189,15 +219,16 @@ impl Partition {
 
         self.refuse_overtaking(log, &mut pending);
 
-        let now_ms = self.environment.clock.now_ms();
+        let now_ms = self.partition.environment.clock.now_ms();
         let batches: Vec<&ValidatedBatch> = pending.iter().map(|append| &append.batch).collect();
 
-        let results = self.write_records(log, now_ms, |log| {
-            let _operation = self.directory().operation();
+        let results = self.partition.write_records(log, now_ms, |log| {
+            let _operation = self.partition.directory().operation();
             log.append_as_leader(&batches, leader_epoch, now_ms)
         });
 
-        self.traffic()
+        self.partition
+            .traffic()
             .add(TopicCount::ProduceRequests, pending.len());
 
         let mut appended = Vec::with_capacity(pending.len());
@@ -226,16 +257,16 @@ impl Partition {
             }
         }
 
-        self.traffic().add(TopicCount::BytesIn, bytes);
-        self.traffic().add(TopicCount::RecordsIn, records);
+        self.partition.traffic().add(TopicCount::BytesIn, bytes);
+        self.partition.traffic().add(TopicCount::RecordsIn, records);
 
         if let Some(error) = failure {
-            self.fail(&error);
+            self.partition.fail(&error);
         }
 
         if !appended.is_empty() {
             // Followers need not wait for the high watermark: it waits for them.
-            self.wake_followers();
+            self.partition.wake_followers();
         }
 
         let has_marker = appended
@@ -243,11 +274,11 @@ impl Partition {
             .any(|(append, _)| append.batch.header.is_control());
         if has_marker {
             // A marker moves the last stable offset before it is committed itself.
-            self.mark();
+            self.partition.mark();
         }
 
-        if self.reader().unflushed_offset().is_some() {
-            self.flush_in_background();
+        if self.partition.reader().unflushed_offset().is_some() {
+            self.partition.flush_in_background();
         }
 
         if !appended.is_empty() {
@@ -260,14 +291,14 @@ impl Partition {
             return ProduceError::Append(Arc::new(AppendError::Storage(Arc::clone(error))));
         }
 
-        let path = self.directory().path().display();
+        let path = self.partition.directory().path().display();
         ProduceError::NoSpace(format!("cannot write to {path}: {error}").into())
     }
 
     /// Called once the appends of `leadership` are in the log. Commits what can be committed, and completes the appends
     /// that need not wait any longer.
     fn finish_appends(&self, leadership: LeaderEpoch, appended: Vec<WrittenAppend>) {
-        let progress = self.advance_high_watermark();
+        let progress = self.partition.advance_high_watermark();
         let Some(progress) = progress.filter(|progress| progress.leadership == leadership) else {
             let error = self.why_not_appending();
             for (append, _) in appended {
@@ -278,22 +309,26 @@ impl Partition {
 
         let mut waits = false;
         for append in appended {
-            waits |= self.appends.acknowledge(append, &progress, |append| {
-                self.refuse(append, self.why_not_appending())
-            });
+            waits |= self
+                .partition
+                .appends
+                .acknowledge(append, &progress, |append| {
+                    self.refuse(append, self.why_not_appending())
+                });
         }
 
         // They may have been committed or flushed just before they began to wait.
-        if waits && let Some(progress) = self.advance_high_watermark() {
-            self.appends.complete(&progress);
+        if waits && let Some(progress) = self.partition.advance_high_watermark() {
+            self.partition.appends.complete(&progress);
         }
     }
 
-    /// Why records of producers are refused, if they are. Records of internal topics are accepted as long as there is
-    /// any room.
-    pub(crate) fn refusal_for_space(&self) -> Option<ProduceError> {
-        let is_refused =
-            self.directory().is_almost_full() && !self.topic_partition().topic.is_internal();
-        is_refused.then(|| ProduceError::NoSpace(self.directory().refusal().into()))
+    /// Why an append is rejected, given that this broker does not lead.
+    pub(in crate::partition) fn why_not_appending(&self) -> ProduceError {
+        match self.partition.closed.load().as_deref() {
+            Some(CloseReason::NotHosted) => ProduceError::NotHosted,
+            Some(CloseReason::Offline(reason)) => ProduceError::Storage(Arc::clone(reason)),
+            Some(CloseReason::Stopped) | None => ProduceError::NotLeader,
+        }
     }
 }

@@ -55,7 +55,7 @@ impl Partition {
     /// # Errors
     /// If that leadership has ended, or for the same reasons as [`Self::check_leadership`].
     pub fn committed_in(&self, epoch: LeaderEpoch) -> Result<Offset, PartitionError> {
-        if let Some(leader) = self.leader_state()
+        if let Some(leader) = self.role.leader()
             && leader.includes(epoch)
             && self.directory().failure().is_none()
         {
@@ -76,7 +76,7 @@ impl Partition {
     pub fn flushed_in(&self, epoch: LeaderEpoch) -> Result<Offset, PartitionError> {
         // Read first: a replica that has a committed record has reported by then whether it is on its disk.
         let committed = self.committed_in(epoch)?;
-        let of_followers = self.leader_state().map(|leader| leader.unflushed_offset());
+        let of_followers = self.role.leader().map(|leader| leader.unflushed_offset());
         let of_followers = of_followers.ok_or(PartitionError::NotLeader)?;
 
         let unflushed = of_followers
@@ -88,7 +88,7 @@ impl Partition {
     /// Advances the high watermark to what the replicas have, and completes the requests that wait for it. Returns
     /// `None` if this broker does not lead.
     pub(crate) fn advance_high_watermark(&self) -> Option<Progress> {
-        let leader = self.leader_state()?;
+        let leader = self.role.leader()?;
         let settled_end = self.flushes.settled_end(self.reader().log_end_offset());
         let replicated_end = leader.high_watermark(settled_end).unwrap_or(Offset(0));
         let committed = self.offsets.commit(replicated_end);
@@ -118,7 +118,7 @@ impl Partition {
         replicas: &[BrokerId],
         isr: &[BrokerId],
     ) {
-        if let Some(mut leader) = self.leader_state_mut() {
+        if let Some(mut leader) = self.role.leader_mut() {
             leader.update_replicas(partition_epoch, replicas, isr);
         }
 
@@ -134,7 +134,7 @@ impl Partition {
         lag_max: Duration,
     ) -> Option<IsrProposal> {
         let (was_idle, has_awaited_change, proposal) = {
-            let mut leader = self.leader_state_mut()?;
+            let mut leader = self.role.leader_mut()?;
             let was_idle = leader.idle_in(fetch.follower).is_some();
             let has_awaited_change = leader.on_follower_fetch(
                 fetch,
@@ -165,7 +165,7 @@ impl Partition {
 
     /// Returns an ISR without the followers that have lagged for too long, to be proposed to the controller.
     pub(crate) fn propose_shrinking(&self, lag_max: Duration) -> Option<IsrProposal> {
-        let mut leader = self.leader_state_mut()?;
+        let mut leader = self.role.leader_mut()?;
         let proposal =
             leader.propose_shrinking(self.reader().log_end_offset(), Instant::now(), lag_max);
         drop(leader);
@@ -180,7 +180,7 @@ impl Partition {
             return None;
         }
 
-        self.leader_state_mut()?.propose_recovered()
+        self.role.leader_mut()?.propose_recovered()
     }
 
     /// Applies a proposed ISR that the controller has accepted.
@@ -190,7 +190,7 @@ impl Partition {
         partition_epoch: PartitionEpoch,
         isr: &[BrokerId],
     ) {
-        if let Some(mut leader) = self.leader_state_mut() {
+        if let Some(mut leader) = self.role.leader_mut() {
             leader.on_isr_changed(leader_epoch, partition_epoch, isr);
         }
 
@@ -200,7 +200,7 @@ impl Partition {
 
     /// Discards a proposed ISR that the controller has rejected.
     pub(crate) fn on_isr_refused(&self, proposal: &IsrProposal) {
-        if let Some(mut leader) = self.leader_state_mut() {
+        if let Some(mut leader) = self.role.leader_mut() {
             leader.on_isr_refused(proposal);
         }
 
@@ -211,7 +211,8 @@ impl Partition {
     /// Stops waiting for a broker that is fenced or shutting down.
     pub(crate) fn on_broker_gone(&self, broker: BrokerId) {
         let was_awaited = self
-            .leader_state_mut()
+            .role
+            .leader_mut()
             .is_some_and(|mut leader| leader.on_broker_gone(broker));
         if was_awaited {
             self.advance_high_watermark();

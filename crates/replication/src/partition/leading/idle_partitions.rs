@@ -83,7 +83,7 @@ impl<T> IdlePartitions<T> {
     ) -> bool {
         partition.watch(&self.waiter);
 
-        let begin_idleness = |follower: &IdleFollower| partition.begin_idleness(follower);
+        let begin_idleness = |follower: &IdleFollower| follower.begin_idleness(partition);
         if !is_idle() || !self.follower.as_ref().is_none_or(begin_idleness) {
             partition.unwatch(&self.waiter);
             return false;
@@ -103,7 +103,7 @@ impl<T> IdlePartitions<T> {
         if let Some(partition) = &partition {
             partition.unwatch(&self.waiter);
             if let Some(follower) = &self.follower {
-                partition.end_idleness(follower);
+                follower.end_idleness(partition);
             }
         }
 
@@ -150,11 +150,11 @@ impl<T> IdlePartitions<T> {
                 continue;
             };
 
-            let counts_as_caught_up = |follower: &IdleFollower| partition.is_idle_for(follower);
+            let counts_as_caught_up = |follower: &IdleFollower| follower.is_idle_in(&partition);
             // The mark follows when the log is unlocked, or the partitions of a failed directory are closed.
             let is_right = (is_idle(&partition, value)
                 && self.follower.as_ref().is_none_or(counts_as_caught_up))
-                || partition.is_log_locked()
+                || partition.log.is_locked()
                 || partition.directory().failure().is_some()
                 || self.waiter.has_mark(*key);
 
@@ -180,23 +180,22 @@ impl<T> Drop for IdlePartitions<T> {
     }
 }
 
-impl Partition {
-    fn begin_idleness(&self, follower: &IdleFollower) -> bool {
-        self.leader_state_mut().is_some_and(|mut leader| {
-            leader.begin_idleness(follower, self.reader().log_end_offset())
+impl IdleFollower {
+    fn begin_idleness(&self, partition: &Partition) -> bool {
+        partition.role.leader_mut().is_some_and(|mut leader| {
+            leader.begin_idleness(self, partition.reader().log_end_offset())
         })
     }
 
-    fn end_idleness(&self, follower: &IdleFollower) {
-        if let Some(mut leader) = self.leader_state_mut() {
-            leader.end_idleness(follower);
+    fn end_idleness(&self, partition: &Partition) {
+        if let Some(mut leader) = partition.role.leader_mut() {
+            leader.end_idleness(self);
         }
     }
 
-    fn is_idle_for(&self, follower: &IdleFollower) -> bool {
-        self.leader_state().is_some_and(|leader| {
-            leader.idle_in(follower.id) == Some(&follower.last_fetch)
-                && leader.isr().contains(&follower.id)
+    fn is_idle_in(&self, partition: &Partition) -> bool {
+        partition.role.leader().is_some_and(|leader| {
+            leader.idle_in(self.id) == Some(&self.last_fetch) && leader.isr().contains(&self.id)
         })
     }
 }

@@ -52,7 +52,7 @@ impl Partition {
     pub fn delete_records(&self, before: Option<Offset>) -> Result<Offset, DeleteRecordsError> {
         self.check_leadership(None)?;
 
-        if let Some(reason) = self.leader_state().and_then(|leader| leader.read_only()) {
+        if let Some(reason) = self.role.leader().and_then(|leader| leader.read_only()) {
             return Err(DeleteRecordsError::ReadOnly(reason));
         }
 
@@ -94,7 +94,8 @@ impl Partition {
 
         let start = self.reader().log_start_offset();
         let low = self
-            .leader_state()
+            .role
+            .leader()
             .map(|leader| leader.low_watermark(start, is_live));
         low.ok_or_else(|| self.why_not_leading())
     }

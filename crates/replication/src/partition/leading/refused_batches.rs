@@ -25,6 +25,7 @@ use tokio::time::Instant;
 use crate::partition::Partition;
 use crate::partition::leading::append_completion::ProduceError;
 use crate::partition::leading::append_queue::PendingAppend;
+use crate::partition::leading::appending::Appender;
 
 /// How long a refused batch is awaited: twice the default `request.timeout.ms`.
 const AWAITED_MAX: Duration = Duration::from_secs(60);
@@ -172,7 +173,11 @@ impl Partition {
         self.note_failure(BatchSequence::of(header), error);
     }
 
-    pub(crate) fn note_failure(&self, batch: Option<BatchSequence>, error: ErrorCode) {
+    pub(in crate::partition) fn note_failure(
+        &self,
+        batch: Option<BatchSequence>,
+        error: ErrorCode,
+    ) {
         let Some(refusal) = Refusal::of(batch, error) else {
             return;
         };
@@ -186,25 +191,28 @@ impl Partition {
     pub(crate) fn expect_refusals(&self) {
         self.may_have_refusals.store(true, Ordering::Release);
     }
+}
 
+impl Appender<'_> {
     /// Fails an append, and notes that if its producer will send it again.
-    pub(crate) fn refuse(&self, append: PendingAppend, error: ProduceError) {
-        self.note_refusal(&append.batch.header, error.error_code());
+    pub(super) fn refuse(&self, append: PendingAppend, error: ProduceError) {
+        self.partition
+            .note_refusal(&append.batch.header, error.error_code());
         append.refuse(error);
     }
 
     /// Refuses the appends in `pending` that were sent after a refused batch.
-    pub(crate) fn refuse_overtaking(&self, log: &PartitionLog, pending: &mut Vec<PendingAppend>) {
-        if !self.may_have_refusals.load(Ordering::Acquire) {
+    pub(super) fn refuse_overtaking(&self, log: &PartitionLog, pending: &mut Vec<PendingAppend>) {
+        if !self.partition.may_have_refusals.load(Ordering::Acquire) {
             return;
         }
 
         let topics = [
-            RequestedTopic::Id(self.topic_id()),
-            RequestedTopic::Name(self.topic_partition().topic.clone()),
+            RequestedTopic::Id(self.partition.topic_id()),
+            RequestedTopic::Name(self.partition.topic_partition().topic.clone()),
         ];
 
-        let mut refused = self.shared.refused_batches.lock();
+        let mut refused = self.partition.shared.refused_batches.lock();
         refused.expire(Instant::now());
 
         for append in std::mem::take(pending) {
@@ -212,7 +220,7 @@ impl Partition {
             let mut error = None;
             if let Some(batch) = BatchSequence::of(header) {
                 for topic in &topics {
-                    let key = (topic.clone(), self.index(), batch.producer_id);
+                    let key = (topic.clone(), self.partition.index(), batch.producer_id);
                     error = error.or(refused.check(&key, log, header));
                 }
             }
@@ -225,8 +233,9 @@ impl Partition {
 
         let has_refusals = topics
             .iter()
-            .any(|topic| refused.has_any(topic, self.index()));
-        self.may_have_refusals
+            .any(|topic| refused.has_any(topic, self.partition.index()));
+        self.partition
+            .may_have_refusals
             .store(has_refusals, Ordering::Release);
     }
 }

@@ -16,6 +16,7 @@ use super::rules::Disposal;
 use super::{Removal, RemovalError, partial_change};
 use crate::directories::deleting::delete_files_later;
 use crate::partition::Partition;
+use crate::partition::removal::retention;
 
 /// Ample room for the files of an empty log.
 const RESTART_BYTES: u64 = 64 * 1024;
@@ -87,8 +88,11 @@ impl<'a> Remover<'a> {
 
         match removal {
             Removal::Retention => {
-                let (end, expiry) = if self.partition.decides_expiry() {
-                    (self.partition.high_watermark(), self.partition.expiry())
+                let (end, expiry) = if retention::decides_expiry(self.partition) {
+                    (
+                        self.partition.high_watermark(),
+                        retention::expiry(self.partition),
+                    )
                 } else {
                     (reader.log_start_offset(), self.expiry_at_leader())
                 };
@@ -225,7 +229,7 @@ impl<'a> Remover<'a> {
         if self.partition.may_have_stale_limits() {
             Ok(self.partition.reader().log_start_offset())
         } else {
-            log.retained_start(self.partition.expiry())
+            log.retained_start(retention::expiry(self.partition))
         }
     }
 

@@ -78,7 +78,7 @@ impl Replica {
         let partition = log.partition();
         let standing = partition.standing();
 
-        let state = partition.follower_state();
+        let state = partition.role.follower();
         let follower = state.as_deref();
         let was_in_sync = follower.is_some_and(|it| it.followed.was_in_sync);
         let is_resyncing = follower.is_some_and(|it| it.resync.is_some());

@@ -4,64 +4,41 @@
 //! not fetched while a change is under way. If an append blocks, another task takes over the lane.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::atomic::Ordering;
 
 use dohle_log::FollowError;
+use dohle_model::LeaderEpoch;
 use dohle_seams::{Fault, Offload};
 
 use super::{FetcherTask, NextStep};
 use crate::partition::Partition;
-use crate::partition::following::{FetchedRecords, FollowingError};
-
-/// The changes that lanes have begun on the log of one partition.
-#[derive(Debug, Default)]
-pub(crate) struct LogChanges {
-    /// The number of changes under way. The lanes to a former and to the current leader may each have one.
-    under_way: AtomicU8,
-    is_awaited: AtomicBool,
-}
-
-impl Partition {
-    /// Whether a change is under way. Its end then wakes the waiters that watch the partition.
-    pub(super) fn awaits_log_change(&self) -> bool {
-        let is_under_way = || self.log_changes.under_way.load(Ordering::SeqCst) > 0;
-        is_under_way() && {
-            self.log_changes.is_awaited.store(true, Ordering::SeqCst);
-            is_under_way()
-        }
-    }
-
-    fn begin_log_change(&self) {
-        self.log_changes.under_way.fetch_add(1, Ordering::SeqCst);
-    }
-
-    fn end_log_change(&self) {
-        self.log_changes.under_way.fetch_sub(1, Ordering::SeqCst);
-        if self.log_changes.is_awaited.load(Ordering::SeqCst) {
-            self.log_changes.is_awaited.store(false, Ordering::SeqCst);
-            self.wake_watchers();
-        }
-    }
-}
+use crate::partition::following::{FetchedRecords, Follower, FollowingError};
 
 impl FetcherTask {
-    pub(super) fn append(&self, partition: &Arc<Partition>, fetched: FetchedRecords) -> NextStep {
-        partition.begin_log_change();
+    pub(super) fn append(
+        &self,
+        partition: &Arc<Partition>,
+        epoch: LeaderEpoch,
+        fetched: FetchedRecords,
+    ) -> NextStep {
+        partition.log_changes.begin();
         self.lane.appending.store(self.task, Ordering::SeqCst);
-        let done = partition.try_disk(|| partition.append_as_follower(&fetched));
+        let done = partition.try_disk(|| Follower::new(partition, epoch).append(&fetched));
         let is_replaced = self
             .lane
             .appending
             .compare_exchange(self.task, 0, Ordering::SeqCst, Ordering::SeqCst)
             .is_err();
-        partition.end_log_change();
+        partition.log_changes.end(|| partition.wake_watchers());
 
         match done {
             _ if is_replaced => NextStep::Replaced,
             // Setting records aside waits for the disk, so it is not for this thread either.
             None
             | Some(Err(FollowingError::UncomparableEnd | FollowingError::UnexplainedStart)) => {
-                let append = move |partition: &Partition| partition.append_or_adopt_start(&fetched);
+                let append = move |partition: &Partition| {
+                    Follower::new(partition, epoch).append_or_adopt_start(&fetched)
+                };
                 self.change_in(&*partition.directory().pools().appends, partition, append)
             }
             Some(done) => next_after(partition, done),
@@ -77,14 +54,14 @@ impl FetcherTask {
     ) -> NextStep {
         let lane = Arc::clone(&self.lane);
         let partition = Arc::clone(partition);
-        partition.begin_log_change();
+        partition.log_changes.begin();
 
         pool.spawn(Box::new(move || {
             let next = next_after(&partition, change(&partition));
             lane.ended_changes
                 .lock()
                 .push((Arc::clone(&partition), next));
-            partition.end_log_change();
+            partition.log_changes.end(|| partition.wake_watchers());
         }));
 
         NextStep::Undecided

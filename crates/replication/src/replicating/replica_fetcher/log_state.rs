@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::{FetcherTask, NextStep};
 use crate::partition::Partition;
+use crate::partition::following::Follower;
 use crate::peers::PeerError;
 
 impl FetcherTask {
@@ -51,7 +52,8 @@ impl FetcherTask {
             )));
         }
 
-        let follow = move |partition: &Partition| partition.follow_after(epoch, &state);
+        let follow =
+            move |partition: &Partition| Follower::new(partition, epoch).continue_after(&state);
         Ok(self.change_in(&*partition.directory().pools().upkeep, partition, follow))
     }
 }
