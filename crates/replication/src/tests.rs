@@ -3,6 +3,7 @@
 mod appends;
 mod directory_moves;
 mod fetching;
+mod floors;
 mod full_disk;
 mod hosting;
 mod idle_partitions;
