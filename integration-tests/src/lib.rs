@@ -13,6 +13,7 @@ mod class_data;
 pub mod cluster;
 pub mod events;
 pub mod families;
+pub mod harness;
 pub mod hosts;
 pub mod interrupt;
 pub mod java;

@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 
 /// Size of a batch header in bytes; base offset and length are the first twelve.
-const HEADER_SIZE: usize = 61;
+pub(crate) const HEADER_SIZE: usize = 61;
 const OFFSET_AND_LENGTH_SIZE: usize = 12;
 
 /// The header of a batch.

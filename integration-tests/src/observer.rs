@@ -26,7 +26,7 @@ const NO_GROUP: &str = "observer";
 
 /// An observer of one broker.
 pub struct Observer {
-    bootstrap: String,
+    client: ClientConfig,
     isolation: &'static str,
     runtime: Runtime,
     admin: AdminClient<DefaultClientContext>,
@@ -39,7 +39,15 @@ impl Observer {
     /// # Errors
     /// The client rejects its configuration.
     pub fn new(bootstrap: &str) -> Result<Self> {
-        Self::with_isolation(bootstrap, "read_committed")
+        Self::with_settings(&reaching(bootstrap))
+    }
+
+    /// Same as [`new`](Self::new), with the address and the login in `client`.
+    ///
+    /// # Errors
+    /// Same as there.
+    pub fn with_settings(client: &ClientConfig) -> Result<Self> {
+        Self::with_isolation(client, "read_committed")
     }
 
     /// Same as [`new`](Self::new), but also sees the records of aborted and open transactions.
@@ -47,21 +55,21 @@ impl Observer {
     /// # Errors
     /// Same as there.
     pub fn of_uncommitted(bootstrap: &str) -> Result<Self> {
-        Self::with_isolation(bootstrap, "read_uncommitted")
+        Self::with_isolation(&reaching(bootstrap), "read_uncommitted")
     }
 
-    fn with_isolation(bootstrap: &str, isolation: &'static str) -> Result<Self> {
+    fn with_isolation(client: &ClientConfig, isolation: &'static str) -> Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
             .context("create the runtime")?;
-        let admin = settings(bootstrap)
+        let admin = settings(client)
             .create()
             .context("create the administration client")?;
 
-        let consumer = consumer(bootstrap, NO_GROUP, isolation)?;
+        let consumer = consumer(client, NO_GROUP, isolation)?;
         Ok(Self {
-            bootstrap: bootstrap.to_owned(),
+            client: client.clone(),
             isolation,
             runtime,
             admin,
@@ -246,7 +254,7 @@ impl Observer {
         extra: &[(&str, &str)],
     ) -> Result<Vec<Record>> {
         let (reports, answers) = mpsc::channel();
-        let mut settings = settings(&self.bootstrap);
+        let mut settings = settings(&self.client);
         settings
             .set("linger.ms", "5")
             .set("enable.idempotence", "true");
@@ -378,7 +386,7 @@ impl Observer {
         topic: &str,
         convert: impl Fn(&BorrowedMessage<'_>) -> Result<T>,
     ) -> Result<Vec<T>> {
-        let mut settings = consumer_settings(&self.bootstrap, NO_GROUP, self.isolation);
+        let mut settings = consumer_settings(&self.client, NO_GROUP, self.isolation);
         // Retention may delete the first records while they are being read.
         settings.set("auto.offset.reset", "earliest");
 
@@ -449,7 +457,7 @@ impl Observer {
     /// # Errors
     /// The broker refuses the commit.
     pub fn commit(&self, group: &str, topic: &str, offsets: &[(i32, i64, &str)]) -> Result<()> {
-        let consumer = consumer(&self.bootstrap, group, self.isolation)?;
+        let consumer = consumer(&self.client, group, self.isolation)?;
         let mut list = TopicPartitionList::new();
         for (partition, offset, metadata) in offsets {
             let mut entry = list.add_partition(topic, *partition);
@@ -473,7 +481,7 @@ impl Observer {
     /// # Errors
     /// The broker does not answer in time.
     pub fn committed(&self, group: &str, topic: &str) -> Result<BTreeMap<i32, (i64, String)>> {
-        let consumer = consumer(&self.bootstrap, group, self.isolation)?;
+        let consumer = consumer(&self.client, group, self.isolation)?;
         let mut list = TopicPartitionList::new();
         for partition in 0..self.partitions(topic)? {
             list.add_partition(topic, partition);
@@ -636,9 +644,16 @@ impl ProducerContext for Reports {
     }
 }
 
-fn settings(bootstrap: &str) -> ClientConfig {
+/// The settings of a client that reaches these brokers, and has the library's defaults otherwise.
+#[must_use]
+pub fn reaching(bootstrap: &str) -> ClientConfig {
     let mut settings = ClientConfig::new();
     settings.set("bootstrap.servers", bootstrap);
+    settings
+}
+
+fn settings(client: &ClientConfig) -> ClientConfig {
+    let mut settings = client.clone();
     settings
         .set("reconnect.backoff.ms", "10")
         .set("reconnect.backoff.max.ms", "200")
@@ -647,14 +662,14 @@ fn settings(bootstrap: &str) -> ClientConfig {
     settings
 }
 
-fn consumer(bootstrap: &str, group: &str, isolation: &str) -> Result<BaseConsumer> {
-    consumer_settings(bootstrap, group, isolation)
+fn consumer(client: &ClientConfig, group: &str, isolation: &str) -> Result<BaseConsumer> {
+    consumer_settings(client, group, isolation)
         .create()
         .context("consumer")
 }
 
-fn consumer_settings(bootstrap: &str, group: &str, isolation: &str) -> ClientConfig {
-    let mut settings = settings(bootstrap);
+fn consumer_settings(client: &ClientConfig, group: &str, isolation: &str) -> ClientConfig {
+    let mut settings = settings(client);
     settings.set("isolation.level", isolation);
     settings
         .set("group.id", group)
