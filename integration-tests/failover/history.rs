@@ -10,8 +10,6 @@ use dohle_integration_tests::checkout::package_folder;
 use dohle_integration_tests::process::{Running, run_to_end};
 use dohle_integration_tests::requirement::{Missing, program};
 
-use crate::load::Target;
-
 /// Longer than the last operations and the check of a history may take.
 const CHECK_MAX: Duration = Duration::from_secs(90);
 
@@ -31,7 +29,7 @@ impl History {
     ///
     /// # Errors
     /// It cannot be built or started.
-    pub(crate) fn start(target: &Target) -> Result<Self> {
+    pub(crate) fn start(bootstrap: &str, topic: &str) -> Result<Self> {
         let folder = package_folder().join("failover/history");
         let read = |name: &str| {
             std::fs::read_to_string(folder.join(name)).with_context(|| format!("read {name}"))
@@ -48,7 +46,7 @@ impl History {
         })?;
 
         let mut command = Command::new(built.join("history"));
-        command.args([&target.bootstrap, &target.topic]);
+        command.args([bootstrap, topic]);
         Ok(Self {
             process: Running::start("the check of histories", command)?,
             rounds: 0,

@@ -1,23 +1,14 @@
 //! Measures how long partitions are without service when a node dies, is paused, or restarts.
 //!
-//! A round (`rounds.rs`) disturbs a cluster (`cluster.rs`) under load (`load.rs`). The clients report to the journal
-//! (`journal.rs`), from which `outages.rs` derives the times. `invariants.rs` and `commits.rs` check that nothing is
-//! lost.
+//! This is a plan for the harness. A round (`rounds.rs`) disturbs a cluster (`cluster.rs`) under load (`clients.rs`),
+//! and `outages.rs` derives the times from the reports of the clients. `session.rs` then checks that nothing is lost.
 //!
 //! The command `upgrade` (`upgrade.rs`) replaces the nodes of a cluster by another build instead, and back.
 
+mod clients;
 mod cluster;
-mod commits;
-mod compacted;
-mod copies;
 mod history;
-mod invariants;
-mod java;
-mod journal;
-mod librdkafka;
-mod load;
 mod measurement;
-mod moment;
 mod outages;
 mod peer;
 mod report;

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dohle_integration_tests::harness::journal::{Passage, Role};
+use dohle_integration_tests::harness::record::Moment;
 use serde::{Deserialize, Serialize};
 
-use crate::journal::{Library, Passage, Role};
-use crate::moment::Moment;
+use crate::clients::READERS;
 
 /// A signal to a broker, or the start of its process.
 #[derive(Debug, Clone)]
@@ -18,7 +19,8 @@ pub(crate) struct Incident {
 /// How one client experienced an incident in one partition.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Sample {
-    pub(crate) library: Library,
+    /// The client library, or `transactional` for the Java producer that uses transactions.
+    pub(crate) library: String,
     pub(crate) role: Role,
     pub(crate) partition: i32,
     /// From the incident to the first acknowledgement or delivery of a record sent after it, in milliseconds.
@@ -36,40 +38,34 @@ pub(crate) fn samples(passages: &[Passage], incidents: &[Incident]) -> Vec<Sampl
         let end = incidents
             .get(index + 1)
             .map_or(Moment(i64::MAX), |next| next.at);
-        let mut firsts: BTreeMap<(Library, Role, i32), Moment> = BTreeMap::new();
-        let mut slowest: BTreeMap<(Library, Role, i32), f64> = BTreeMap::new();
+        let mut firsts: BTreeMap<(&str, Role, i32), Moment> = BTreeMap::new();
+        let mut slowest: BTreeMap<(&str, Role, i32), f64> = BTreeMap::new();
 
         // After a rebalance, consumers may receive records again.
         let mut delivered = BTreeSet::new();
-        for Passage {
-            library,
-            role,
-            record,
-            at,
-        } in passages
-        {
-            let is_new = delivered.insert((*library, *role, record.partition, record.offset));
+        for passage in passages {
+            let library = passage.client.trim_start_matches(READERS);
+            let client = (library, passage.role, passage.partition);
+            let is_new = delivered.insert((client, passage.offset));
             if !is_new
-                || *at < incident.at
-                || record.sent >= end
-                || !incident.partitions.contains(&record.partition)
+                || passage.at < incident.at
+                || passage.sent >= end
+                || !incident.partitions.contains(&passage.partition)
             {
                 continue;
             }
 
-            let client = (*library, *role, record.partition);
-
-            if record.sent > incident.at {
-                let first = firsts.entry(client).or_insert(*at);
-                *first = (*first).min(*at);
+            if passage.sent > incident.at {
+                let first = firsts.entry(client).or_insert(passage.at);
+                *first = passage.at.min(*first);
             }
 
             let took = slowest.entry(client).or_default();
-            *took = took.max(milliseconds(record.sent, *at));
+            *took = took.max(milliseconds(passage.sent, passage.at));
         }
 
         samples.extend(firsts.into_iter().map(|(client, first)| Sample {
-            library: client.0,
+            library: client.0.to_owned(),
             role: client.1,
             partition: client.2,
             without_service_ms: milliseconds(incident.at, first),
@@ -87,22 +83,15 @@ fn milliseconds(from: Moment, to: Moment) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::journal::Placed;
 
     fn passage(role: Role, offset: i64, sent: i64, at: i64) -> Passage {
-        let number = u64::try_from(offset).unwrap();
-        let record = Placed {
+        Passage {
+            client: "java".to_owned(),
+            role,
+            topic: "measured",
             partition: 0,
             offset,
-            from: Library::Java,
-            number,
             sent: Moment(sent * 1000),
-        };
-
-        Passage {
-            library: Library::Java,
-            role,
-            record,
             at: Moment(at * 1000),
         }
     }

@@ -4,7 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::journal::{Library, Role};
+use dohle_integration_tests::harness::journal::Role;
+
 use crate::outages::Sample;
 use crate::peer::Peer;
 use crate::results::{Results, Round};
@@ -18,7 +19,7 @@ const COLUMNS: i32 = 12;
 const MARKS: [char; 4] = ['.', ':', '+', '#'];
 
 /// The lines of a table: one for each client in each kind of round.
-type Series = BTreeMap<(Kind, Library, Role, Peer), Vec<f64>>;
+type Series = BTreeMap<(Kind, String, Role, Peer), Vec<f64>>;
 
 /// Prints a line on standard error.
 pub(crate) fn progress(text: &str) {
@@ -119,7 +120,7 @@ fn series(results: &Results, of: fn(&Sample) -> f64) -> Series {
     for round in &results.rounds {
         for sample in &round.samples {
             series
-                .entry((round.kind, sample.library, sample.role, round.peer))
+                .entry((round.kind, sample.library.clone(), sample.role, round.peer))
                 .or_default()
                 .push(of(sample));
         }
@@ -151,7 +152,7 @@ fn print_series(title: &str, series: &Series) {
         println!(
             "{:<10} {:<22} {:<6} {:>5} {:>7.0} {:>7.0} {:>7.0} {:>7.0}  {}",
             kind.name(),
-            format!("{} {}", library.name(), role.name()),
+            format!("{library} {}", role.name()),
             peer.name(),
             sorted.len(),
             percentile(sorted, 50),

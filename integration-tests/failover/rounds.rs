@@ -5,15 +5,18 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use clap::ValueEnum;
+use dohle_integration_tests::harness::cluster::Cluster;
+use dohle_integration_tests::harness::faults::Fault;
+use dohle_integration_tests::harness::journal::Role;
+use dohle_integration_tests::harness::record::Moment;
+use dohle_integration_tests::harness::wait_until;
 use dohle_integration_tests::interrupt::wait_for;
-use dohle_integration_tests::machines::Fault;
-use dohle_integration_tests::observer::Observer;
-use rustix::process::Signal;
+use dohle_integration_tests::machines;
+use dohle_integration_tests::nodes::Program;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{BROKERS, CONTROLLERS, Cluster};
-use crate::journal::{Journal, Passage, Role};
-use crate::moment::Moment;
+use crate::clients::Clients;
+use crate::cluster::{BROKERS, CONTROLLERS};
 use crate::outages::Incident;
 use crate::topic::{Partition, Topic};
 
@@ -92,13 +95,13 @@ impl Kind {
     }
 
     /// The failure of the active controller's machine, if there is one in this round.
-    pub(crate) fn fault(self) -> Option<Fault> {
+    pub(crate) fn fault(self) -> Option<machines::Fault> {
         match self {
-            Self::Cut => Some(Fault::Cut),
-            Self::Mute => Some(Fault::Mute),
-            Self::Deaf => Some(Fault::Deaf),
-            Self::FrozenDisk => Some(Fault::FrozenDisk),
-            Self::FullDisk => Some(Fault::FullDisk),
+            Self::Cut => Some(machines::Fault::Cut),
+            Self::Mute => Some(machines::Fault::Mute),
+            Self::Deaf => Some(machines::Fault::Deaf),
+            Self::FrozenDisk => Some(machines::Fault::FrozenDisk),
+            Self::FullDisk => Some(machines::Fault::FullDisk),
             _ => None,
         }
     }
@@ -108,11 +111,7 @@ impl Kind {
 pub(crate) struct Stage<'a> {
     pub(crate) cluster: &'a mut Cluster,
     pub(crate) topic: &'a Topic,
-    pub(crate) journal: &'a Journal,
-    /// The number of clients, producers and consumers together.
-    pub(crate) clients: usize,
-    /// The number of acknowledgements in a second of load.
-    pub(crate) acknowledged_per_second: u32,
+    pub(crate) clients: &'a mut Clients,
     /// How long the replicas may take until all are in sync again.
     pub(crate) in_sync_within: Duration,
     /// The incidents so far, in order.
@@ -124,139 +123,110 @@ pub(crate) struct Stage<'a> {
 }
 
 impl Stage<'_> {
-    /// Plays a round. At its end, all brokers are back, and all replicas are in sync.
+    /// Plays a round, in whose restarts the nodes get `program`. At its end, all brokers are back, and all replicas are
+    /// in sync.
     ///
     /// # Errors
     /// The clients or the replicas do not recover in time, or the program was told to end.
-    pub(crate) fn play(&mut self, kind: Kind) -> Result<()> {
-        self.wait_until_in_sync()?;
+    pub(crate) fn play(&mut self, kind: Kind, program: &Program) -> Result<()> {
+        self.wait_until_in_sync(Instant::now())?;
         self.wait_until_all_are_served()?;
 
         match kind {
             Kind::Kill => self.kill(),
             Kind::Pause => self.pause(),
-            Kind::Restart | Kind::Upgrade | Kind::Downgrade => self.restart(),
+            Kind::Restart | Kind::Upgrade | Kind::Downgrade => self.restart(program),
             Kind::Returning => self.returning(),
             Kind::Together => self.together(),
             Kind::Controller => self.controller(),
             Kind::Majority => self.majority(),
-            Kind::Cut => self.isolate(Fault::Cut),
-            Kind::Mute => self.isolate(Fault::Mute),
-            Kind::Deaf => self.isolate(Fault::Deaf),
-            Kind::FrozenDisk => self.isolate(Fault::FrozenDisk),
-            Kind::FullDisk => self.isolate(Fault::FullDisk),
+            Kind::Cut | Kind::Mute | Kind::Deaf | Kind::FrozenDisk | Kind::FullDisk => {
+                self.isolate(kind.fault().context("this kind needs no machine")?)
+            }
         }?;
 
         self.wait_until_all_are_served()
     }
 
     fn kill(&mut self) -> Result<()> {
-        let broker = self.strike(&BROKERS, Signal::KILL)?;
-        self.cluster.wait_for_exit(broker)?;
+        let broker = self.strike(&BROKERS, &Fault::Kill)?;
         self.wait_until_served()?;
-        self.start_again(broker)
+        self.heal(&[broker], &Fault::Kill)
     }
 
     fn together(&mut self) -> Result<()> {
         let controller = self.active_controller()?;
-        let broker = self.strike(&BROKERS, Signal::KILL)?;
-        self.replace_controller(controller)?;
-        self.cluster.wait_for_exit(broker)?;
+        let killed = [controller, self.note_incident(&BROKERS)?];
+        self.replace_controller(&killed, &Fault::Kill)?;
         self.wait_until_served()?;
-        self.cluster.start_again(controller)?;
-
-        self.start_again(broker)
+        self.heal(&killed, &Fault::Kill)
     }
 
     fn controller(&mut self) -> Result<()> {
         let controller = self.active_controller()?;
-        self.strike_all()?;
-        self.replace_controller(controller)?;
+        self.note_incident_of_all();
+        self.replace_controller(&[controller], &Fault::Kill)?;
         self.wait_until_served()?;
-        self.cluster.start_again(controller)
+        self.cluster.heal(&[controller], &Fault::Kill)
     }
 
     fn majority(&mut self) -> Result<()> {
         let controller = self.active_controller()?;
-        let other = CONTROLLERS
-            .into_iter()
-            .find(|id| *id != controller)
-            .context("there is one controller")?;
+        let other = CONTROLLERS.into_iter().find(|id| *id != controller);
+        let other = other.context("there is one controller")?;
 
         let (broker, _) = self.busiest(&BROKERS)?;
-        let next = BROKERS
-            .into_iter()
-            .find(|id| *id != broker)
-            .context("there is one broker")?;
-        self.strike_all()?;
+        let next = BROKERS.into_iter().find(|id| *id != broker);
+        let next = next.context("there is one broker")?;
 
         let killed = [controller, other, broker, next];
-        killed
-            .iter()
-            .try_for_each(|node| self.cluster.signal(*node, Signal::KILL))?;
-        killed
-            .iter()
-            .try_for_each(|node| self.cluster.wait_for_exit(*node))?;
-
-        killed
-            .iter()
-            .try_for_each(|node| self.cluster.start_again(*node))?;
+        self.note_incident_of_all();
+        self.cluster.inject(&killed, &Fault::Kill)?;
+        self.heal(&killed, &Fault::Kill)?;
         self.active_controller()?;
-        self.measure_until_in_sync()?;
-
         self.wait_until_served()
     }
 
     /// Lets the machine of the active controller fail until another one has taken over.
-    fn isolate(&mut self, fault: Fault) -> Result<()> {
+    fn isolate(&mut self, failure: machines::Fault) -> Result<()> {
+        let fault = Fault::Machine(failure);
         let controller = self.active_controller()?;
-        self.strike_all()?;
-        self.cluster.set_fault(controller, fault, true)?;
+        self.note_incident_of_all();
+        self.replace_controller(&[controller], &fault)?;
+        self.wait_until_served()?;
+        self.cluster.heal(&[controller], &fault)?;
 
-        let began = Instant::now();
-
-        let replaced = if matches!(fault, Fault::FrozenDisk | Fault::FullDisk) {
-            // A disk only fails when it is used.
-            self.change_metadata()
-        } else {
-            wait_for("another active controller", SERVICE_WITHIN, || {
-                Ok(self
-                    .cluster
-                    .active_controller()
-                    .filter(|now| *now != controller)
-                    .map(|_| ()))
-            })
-        };
-
-        self.without_controller_ms
-            .push(began.elapsed().as_secs_f64() * 1000.0);
-
-        let served = replaced.and_then(|()| self.wait_until_served());
-        self.cluster.set_fault(controller, fault, false)?;
-        served?;
-
-        let mut problem = None;
-        let followed = wait_for("all controllers to follow", SERVICE_WITHIN, || {
-            // A controller whose disk has failed ends, possibly only once the disk works again.
-            if !self.cluster.is_running(controller) {
-                self.cluster.wait_for_exit(controller)?;
-                self.cluster.start_again(controller)?;
-            }
-
-            problem = self.cluster.check_health().err();
-            Ok(problem.is_none().then_some(()))
-        });
-
-        followed.map_err(|error| {
-            problem.map_or(error, |problem| {
-                problem.context("all controllers do not follow")
-            })
+        wait_until("all controllers to follow", SERVICE_WITHIN, || {
+            self.cluster.keep_running(controller)?;
+            Ok(self.cluster.sickness())
         })
     }
 
-    /// Changes a setting, which the active controller has to store.
+    /// Lets nodes fail, among them the active controller, and measures how long there is none.
+    fn replace_controller(&mut self, nodes: &[i32], fault: &Fault) -> Result<()> {
+        use machines::Fault::{FrozenDisk, FullDisk};
+
+        let began = Instant::now();
+        self.cluster.inject(nodes, fault)?;
+
+        if matches!(fault, Fault::Machine(FrozenDisk | FullDisk)) {
+            // A disk only fails when it is used.
+            self.change_metadata()?;
+        } else {
+            wait_for("another active controller", SERVICE_WITHIN, || {
+                let active = self.cluster.active_controller();
+                Ok(active.filter(|now| !nodes.contains(now)))
+            })?;
+        }
+
+        let took_ms = began.elapsed().as_secs_f64() * 1000.0;
+        self.without_controller_ms.push(took_ms);
+        Ok(())
+    }
+
+    /// Creates and deletes a topic, which the active controller has to store.
     fn change_metadata(&self) -> Result<()> {
-        let observer = Observer::new(&self.cluster.bootstrap())?;
+        let observer = self.cluster.observer()?;
         let name = format!("round-{}", Moment::now().0);
         observer.create_topic(&name, 1, &[])?;
         observer.delete_topic(&name)
@@ -268,62 +238,26 @@ impl Stage<'_> {
         })
     }
 
-    /// Kills the active controller, and measures how long there is none.
-    fn replace_controller(&mut self, controller: i32) -> Result<()> {
-        self.cluster.signal(controller, Signal::KILL)?;
-
-        let began = Instant::now();
-        wait_for("another active controller", SERVICE_WITHIN, || {
-            Ok(self
-                .cluster
-                .active_controller()
-                .filter(|now| *now != controller))
+    fn pause(&mut self) -> Result<()> {
+        let broker = self.strike(&BROKERS, &Fault::Pause)?;
+        let is_replaced =
+            |partition: &Partition| partition.leader >= 0 && partition.leader != broker;
+        wait_for("other leaders", SERVICE_WITHIN, || {
+            let partitions = self.topic.partitions();
+            Ok(partitions.filter(|partitions| partitions.iter().all(is_replaced)))
         })?;
 
-        self.without_controller_ms
-            .push(began.elapsed().as_secs_f64() * 1000.0);
-        self.cluster.wait_for_exit(controller)
-    }
-
-    /// Notes an incident that may affect every partition.
-    fn strike_all(&mut self) -> Result<()> {
-        let partitions = self
-            .partitions()?
-            .iter()
-            .map(|partition| partition.index)
-            .collect();
-        self.incidents.push(Incident {
-            at: Moment::now(),
-            partitions,
-        });
-
-        Ok(())
-    }
-
-    fn pause(&mut self) -> Result<()> {
-        let broker = self.strike(&BROKERS, Signal::STOP)?;
-        let replaced = wait_for("other leaders", SERVICE_WITHIN, || {
-            let partitions = self.topic.partitions();
-            let is_replaced =
-                |partition: &Partition| partition.leader >= 0 && partition.leader != broker;
-            Ok(partitions
-                .filter(|partitions| partitions.iter().all(is_replaced))
-                .map(|_| ()))
-        });
-
-        self.cluster.signal(broker, Signal::CONT)?;
-        replaced?;
-        self.measure_until_in_sync()?;
+        self.heal(&[broker], &Fault::Pause)?;
         self.wait_until_served()
     }
 
-    fn restart(&mut self) -> Result<()> {
+    fn restart(&mut self, program: &Program) -> Result<()> {
+        let fault = Fault::Upgrade(program.clone());
         let mut left = BROKERS.to_vec();
         while !left.is_empty() {
-            let broker = self.strike(&left, Signal::TERM)?;
+            let broker = self.strike(&left, &fault)?;
             left.retain(|other| *other != broker);
-            self.cluster.wait_for_exit(broker)?;
-            self.start_again(broker)?;
+            self.heal(&[broker], &fault)?;
             self.wait_until_served()?;
         }
 
@@ -332,43 +266,64 @@ impl Stage<'_> {
 
     fn returning(&mut self) -> Result<()> {
         let (broker, _) = self.busiest(&BROKERS)?;
-        self.cluster.signal(broker, Signal::TERM)?;
-        self.cluster.wait_for_exit(broker)?;
+        self.cluster.inject(&[broker], &Fault::Stop)?;
 
-        let count = || {
-            self.journal
-                .lock()
-                .passages
-                .iter()
-                .filter(|passage| passage.role == Role::Producer)
-                .count()
-        };
+        let stopped = Moment::now();
+        let topic = self.clients.measured.name;
+        let enough = usize::try_from(AWAY_SECONDS * self.clients.records_per_second)?;
+        let load = &mut self.clients.load;
+        load.wait_until(
+            "records that the broker misses",
+            SERVICE_WITHIN,
+            |reports| {
+                let count = reports
+                    .passages
+                    .iter()
+                    .filter(|passage| passage.topic == topic && passage.role == Role::Producer)
+                    .filter(|passage| passage.at > stopped)
+                    .count();
+                (count < enough).then(|| format!("there are {count} of {enough}"))
+            },
+        )?;
 
-        let enough = count() + usize::try_from(AWAY_SECONDS * self.acknowledged_per_second)?;
-        wait_for("records that the broker misses", SERVICE_WITHIN, || {
-            Ok((count() >= enough).then_some(()))
-        })?;
-        self.strike_all()?;
-        self.start_again(broker)?;
-
+        self.note_incident_of_all();
+        self.heal(&[broker], &Fault::Stop)?;
         self.wait_until_served()
     }
 
-    /// Sends a signal to the one of `brokers` that leads the most partitions, and returns it.
-    fn strike(&mut self, brokers: &[i32], signal: Signal) -> Result<i32> {
+    /// Lets a fault happen to the one of `brokers` that leads the most partitions, and returns it.
+    fn strike(&mut self, brokers: &[i32], fault: &Fault) -> Result<i32> {
+        let broker = self.note_incident(brokers)?;
+        self.cluster.inject(&[broker], fault)?;
+        Ok(broker)
+    }
+
+    /// Notes an incident of the one of `brokers` that leads the most partitions, and returns it.
+    fn note_incident(&mut self, brokers: &[i32]) -> Result<i32> {
         let (broker, partitions) = self.busiest(brokers)?;
         self.incidents.push(Incident {
             at: Moment::now(),
             partitions,
         });
-        self.cluster.signal(broker, signal)?;
 
         Ok(broker)
     }
 
+    /// Notes an incident that may affect every partition.
+    fn note_incident_of_all(&mut self) {
+        self.incidents.push(self.incident_of_all());
+    }
+
+    fn incident_of_all(&self) -> Incident {
+        Incident {
+            at: Moment::now(),
+            partitions: (0..self.clients.measured.partitions).collect(),
+        }
+    }
+
     /// The one of `brokers` that leads the most partitions, and these partitions.
     fn busiest(&self, brokers: &[i32]) -> Result<(i32, BTreeSet<i32>)> {
-        let partitions = self.partitions()?;
+        let partitions = wait_for("metadata", SERVICE_WITHIN, || Ok(self.topic.partitions()))?;
         let led = |broker: i32| {
             let led = partitions
                 .iter()
@@ -383,96 +338,71 @@ impl Stage<'_> {
             .context("no broker is left")
     }
 
-    fn partitions(&self) -> Result<Vec<Partition>> {
-        wait_for("metadata", SERVICE_WITHIN, || Ok(self.topic.partitions()))
-    }
+    /// Ends a fault, and measures how long it takes until all replicas are in sync.
+    fn heal(&mut self, nodes: &[i32], fault: &Fault) -> Result<()> {
+        let began = Instant::now();
+        self.cluster.heal(nodes, fault)?;
 
-    fn start_again(&mut self, broker: i32) -> Result<()> {
-        self.cluster.start_again(broker)?;
-        self.measure_until_in_sync()
-    }
-
-    fn measure_until_in_sync(&mut self) -> Result<()> {
-        let took = self.wait_until_in_sync()?;
+        let took = self.wait_until_in_sync(began)?;
         self.in_sync_after.push(took.as_secs_f64());
         Ok(())
     }
 
-    /// Waits until all replicas are in sync, and returns how long that took.
-    fn wait_until_in_sync(&self) -> Result<Duration> {
-        let started = Instant::now();
+    /// Waits until all replicas are in sync, and returns how long that took since `began`.
+    fn wait_until_in_sync(&self, began: Instant) -> Result<Duration> {
+        let limit = self.in_sync_within.saturating_sub(began.elapsed()) + STEADY;
         let mut since = None;
-        wait_for(
-            "all replicas to be in sync",
-            self.in_sync_within + STEADY,
-            || {
-                let Some(partitions) = self.topic.partitions() else {
-                    return Ok(None);
-                };
+        wait_for("all replicas to be in sync", limit, || {
+            let Some(partitions) = self.topic.partitions() else {
+                return Ok(None);
+            };
 
-                if partitions
-                    .iter()
-                    .any(|partition| partition.in_sync < partition.replicas || partition.leader < 0)
-                {
-                    since = None;
-                    return Ok(None);
-                }
+            if partitions
+                .iter()
+                .any(|partition| partition.in_sync < partition.replicas || partition.leader < 0)
+            {
+                since = None;
+                return Ok(None);
+            }
 
-                let first = *since.get_or_insert_with(Instant::now);
-                Ok((first.elapsed() >= STEADY).then(|| first - started))
-            },
-        )
-    }
-
-    /// Waits until every client is served again in the partitions that the last incident has affected.
-    fn wait_until_served(&self) -> Result<()> {
-        self.incidents
-            .last()
-            .map_or(Ok(()), |incident| self.wait_for_service(incident))
-    }
-
-    /// Waits until every client is served in every partition, with a record sent from now on.
-    fn wait_until_all_are_served(&self) -> Result<()> {
-        let partitions = self
-            .partitions()?
-            .iter()
-            .map(|partition| partition.index)
-            .collect();
-
-        self.wait_for_service(&Incident {
-            at: Moment::now(),
-            partitions,
+            let first = *since.get_or_insert_with(Instant::now);
+            Ok((first.elapsed() >= STEADY).then(|| first - began))
         })
     }
 
-    fn wait_for_service(&self, incident: &Incident) -> Result<()> {
-        let all = incident.partitions.len() * self.clients;
+    /// Waits until every client is served again in the partitions that the last incident has affected.
+    fn wait_until_served(&mut self) -> Result<()> {
+        let incident = self.incidents.last().context("nothing has happened")?;
+        self.wait_for_service(&incident.clone())
+    }
+
+    /// Waits until every client is served in every partition, with a record sent from now on.
+    fn wait_until_all_are_served(&mut self) -> Result<()> {
+        self.wait_for_service(&self.incident_of_all())
+    }
+
+    fn wait_for_service(&mut self, incident: &Incident) -> Result<()> {
+        let topic = self.clients.measured.name;
+        let all = incident.partitions.len() * self.clients.count;
         let mut served = BTreeSet::new();
         let mut looked_at = 0;
-        let outcome = wait_for("service for all clients", SERVICE_WITHIN, || {
-            let reports = self.journal.lock();
+
+        let load = &mut self.clients.load;
+        load.wait_until("service for all clients", SERVICE_WITHIN, |reports| {
             // Clients wait for the lock, so each passage is looked at only once.
-            for Passage {
-                library,
-                role,
-                record,
-                ..
-            } in &reports.passages[looked_at..]
-            {
-                if record.sent > incident.at && incident.partitions.contains(&record.partition) {
-                    served.insert((*library, *role, record.partition));
+            for passage in &reports.passages[looked_at..] {
+                if passage.topic == topic
+                    && passage.sent > incident.at
+                    && incident.partitions.contains(&passage.partition)
+                {
+                    served.insert((passage.client.clone(), passage.partition));
                 }
             }
 
             looked_at = reports.passages.len();
-            Ok((served.len() == all).then_some(()))
-        });
-
-        outcome.with_context(|| {
-            format!(
-                "only {} of {all} pairs of client and partition are served",
-                served.len()
-            )
+            let count = served.len();
+            (count < all)
+                .then(|| format!("only {count} of {all} pairs of client and partition are served"))
         })
     }
 }

@@ -1,30 +1,28 @@
 //! A cluster under load, on which rounds are played one after another.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use dohle_integration_tests::interrupt::wait_for;
+use dohle_integration_tests::harness::cluster::Cluster;
+use dohle_integration_tests::harness::{replicas, unless_ok, wait_until};
 use dohle_integration_tests::nodes::Program;
-use dohle_integration_tests::observer::Observer;
+use dohle_integration_tests::waiting::PATIENCE;
 
-use crate::cluster::{BROKERS, Cluster, Layout};
-use crate::commits::Commits;
-use crate::compacted::Compacted;
-use crate::copies::Copies;
+use crate::clients::{COMPACTED, COPIER, Clients, PROGRAMS};
+use crate::cluster::{self, BROKERS, Layout};
 use crate::history::History;
-use crate::invariants::{Acknowledged, unequal_replicas, unread};
-use crate::load::{Load, Target};
 use crate::outages::samples;
 use crate::peer::Peer;
 use crate::results::Round;
 use crate::rounds::{Kind, Stage};
 use crate::topic::Topic;
 
-const TOPIC: &str = "measured";
-
-/// How long brokers may take to join the cluster, and groups to read the last records and to show their offsets.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How long followers may take to copy the last records.
+const REPLICATED_WITHIN: Duration = Duration::from_secs(10);
+/// The same for a compacted topic. A replica that is being compacted is read again.
+const COMPACTED_WITHIN: Duration = Duration::from_secs(30);
 
 /// How long Kafka Streams may take to copy the last records: longer than the sessions and transactions of a process
 /// that was killed, and than its time-outs for requests.
@@ -59,13 +57,8 @@ pub(crate) struct Settings {
 /// The fields are dropped in this order: the clients end while the brokers are still there.
 pub(crate) struct Session {
     history: Option<History>,
-    copies: Option<Copies>,
-    compacted: Compacted,
-    commits: Commits,
-    load: Load,
+    clients: Clients,
     topic: Topic,
-    acknowledged: Acknowledged,
-    target: Target,
     cluster: Cluster,
     layout: Layout,
     peer: Peer,
@@ -87,86 +80,41 @@ impl Session {
         layout: Layout,
         settings: &Settings,
     ) -> Result<Self> {
-        let cluster = Cluster::start(program, layout, settings)?;
-        let partitions = settings.partitions;
-        let rate = settings.rate;
-        let target = Target {
-            bootstrap: cluster.bootstrap(),
-            topic: TOPIC.to_owned(),
-            partitions,
-            rate,
-        };
+        let cluster = cluster::start(program, layout, settings)?;
+        let clients = Clients::start(&cluster, settings)?;
 
-        let observer = Observer::new(&target.bootstrap)?;
-        wait_for("all brokers to join the cluster", PATIENCE, || {
-            Ok((observer.brokers()? == BROKERS.len()).then_some(()))
-        })?;
-
-        let replicas = i32::try_from(BROKERS.len())?;
-        observer.create_replicated_topic(TOPIC, i32::try_from(partitions)?, replicas, &[])?;
-
-        let load = Load::start(
-            &target,
-            settings.with_java,
-            settings.with_transactions,
-            &settings.out,
-        )?;
-
-        let history = settings
-            .with_history
-            .then(|| History::start(&target))
-            .transpose()?;
-        let copies = settings
-            .with_copies
-            .then(|| Copies::start(&target))
-            .transpose()?;
-
-        let compacted = Compacted::start(&target)?;
-        let commits = Commits::watch(&target, &load.libraries)?;
-        let topic = Topic::new(&target.bootstrap, TOPIC)?;
-        let acknowledged = Acknowledged::default();
-        let in_sync_within = settings.in_sync_within;
-        let rounds = 0;
-
+        let bootstrap = cluster.nodes.bootstrap();
+        let start_history = || History::start(&bootstrap, clients.measured.name);
         Ok(Self {
-            history,
-            copies,
-            compacted,
-            commits,
-            load,
-            topic,
-            acknowledged,
-            target,
+            history: settings.with_history.then(start_history).transpose()?,
+            topic: Topic::new(&bootstrap, clients.measured.name)?,
+            clients,
             cluster,
             layout,
             peer,
-            in_sync_within,
-            rounds,
+            in_sync_within: settings.in_sync_within,
+            rounds: 0,
             elections: 1,
         })
     }
 
-    /// Plays a round, in which nodes that start run `program`. Returns it with whether the cluster can be used for
+    /// Plays a round, in whose restarts the nodes get `program`. Returns it with whether the cluster can be used for
     /// another one.
     pub(crate) fn play(&mut self, kind: Kind, program: &Program) -> (Round, bool) {
         self.rounds += 1;
-        self.cluster.replace_program(program);
 
         // In every other round, the application is restored while the brokers are disturbed.
         let interrupted = if self.rounds.is_multiple_of(2) {
-            self.interrupt_copies()
+            self.interrupt_copier()
         } else {
             Ok(())
         };
-        let elections_before = self.cluster.elections();
+        let elections_before = self.cluster.election_count();
 
         let mut stage = Stage {
             cluster: &mut self.cluster,
             topic: &self.topic,
-            journal: &self.load.journal,
-            clients: self.load.producers + self.load.libraries.len(),
-            acknowledged_per_second: self.target.records_per_second()
-                * u32::try_from(self.load.libraries.len()).unwrap_or(1),
+            clients: &mut self.clients,
             in_sync_within: self.in_sync_within,
             incidents: Vec::new(),
             in_sync_after: Vec::new(),
@@ -174,7 +122,9 @@ impl Session {
         };
 
         let begun = self.history.as_mut().map_or(Ok(()), History::begin);
-        let played = interrupted.and(begun).and_then(|()| stage.play(kind));
+        let played = interrupted
+            .and(begun)
+            .and_then(|()| stage.play(kind, program));
         let Stage {
             incidents,
             in_sync_after,
@@ -184,7 +134,7 @@ impl Session {
 
         if kind.needs_controllers() || matches!(self.layout, Layout::Combined) {
             // A controller has failed, so these elections have a reason.
-            self.elections += self.cluster.elections() - elections_before;
+            self.elections += self.cluster.election_count() - elections_before;
         }
 
         let mut violations = Vec::new();
@@ -194,84 +144,116 @@ impl Session {
             Err(error) => violations.push(format!("{error:#}")),
         }
 
-        let checked = played.and_then(|()| self.check(&mut violations));
-        if let Err(error) = &checked {
+        if let Err(error) = played.and_then(|()| self.check()) {
             violations.push(format!("{error:#}"));
         }
 
-        let reports = self.load.journal.take();
-        violations.extend(
-            reports
-                .errors
-                .iter()
-                .map(|error| format!("an error reached an application: {error}")),
-        );
+        let mut passages = self.clients.load.journal.take_passages();
+        passages.retain(|passage| passage.topic == self.clients.measured.name);
 
-        let samples = samples(&reports.passages, &incidents);
-        let needless_elections = self.cluster.elections().saturating_sub(self.elections);
+        let needless_elections = self.cluster.election_count().saturating_sub(self.elections);
         self.elections += needless_elections;
 
         let round = Round {
             peer: self.peer,
             kind,
-            samples,
+            samples: samples(&passages, &incidents),
             in_sync_after,
             without_controller_ms,
             needless_elections,
             violations,
         };
 
-        let goes_on = checked.is_ok() && round.violations.is_empty() && self.load.go_on().is_ok();
+        let goes_on = round.violations.is_empty() && self.clients.load.go_on().is_ok();
         (round, goes_on)
     }
 
-    /// Stops the producers, and checks all invariants.
-    fn check(&mut self, violations: &mut Vec<String>) -> Result<()> {
+    /// Stops the producers, and checks the records, the offsets and the replicas.
+    fn check(&mut self) -> Result<()> {
         if !self.rounds.is_multiple_of(2) {
-            self.interrupt_copies()?;
+            self.interrupt_copier()?;
         }
 
-        self.load.rest()?;
+        let measured = self.clients.measured;
+        let load = &mut self.clients.load;
+        load.rest()?;
+        load.audit(&[measured, COMPACTED], PATIENCE)?;
+        load.journal.lock().ledger.check_nothing_else(&measured)?;
+        load.journal.lock().ledger.check_consecutive(&measured)?;
+        load.check_commits(PATIENCE)?;
 
-        for library in &self.load.libraries {
-            let all_read = wait_for("delivery of all acknowledged records", PATIENCE, || {
-                Ok(unread(&self.load.journal.lock().passages, *library)
-                    .is_none()
-                    .then_some(()))
-            });
-
-            if all_read.is_err() {
-                violations.extend(unread(&self.load.journal.lock().passages, *library));
-            }
+        if let Some(copies) = self.clients.copies {
+            load.audit(&[copies], COPIED_WITHIN)?;
+            load.journal.lock().ledger.check_nothing_else(&copies)?;
+            self.wait_for_offsets_of_copier()?;
         }
 
-        self.acknowledged.add(&self.load.journal.lock().passages);
-        violations.extend(self.acknowledged.differences(&self.target)?);
-        violations.extend(unequal_replicas(&self.cluster, &self.target)?);
-        violations.extend(self.compacted.difference(&self.cluster, PATIENCE)?);
-        violations.extend(self.commits.falls(PATIENCE).context("committed offsets")?);
-
-        if let Some(copies) = &self.copies {
-            violations.extend(copies.difference(COPIED_WITHIN)?);
-        }
-
-        Ok(())
+        self.compare_replicas()?;
+        self.clients.load.collect()
     }
 
-    fn interrupt_copies(&mut self) -> Result<()> {
-        self.copies.as_mut().map_or(Ok(()), Copies::interrupt)
+    fn wait_for_offsets_of_copier(&self) -> Result<()> {
+        let observer = self.cluster.observer()?;
+        let topic = self.clients.measured.name;
+        let count = i64::try_from(observer.records(topic)?.len())?;
+
+        wait_until("the offsets of Kafka Streams", COPIED_WITHIN, || {
+            let committed = observer.committed(COPIER, topic)?;
+            let sum: i64 = committed.values().map(|(offset, _)| offset).sum();
+            Ok((sum < count).then(|| format!("they cover {sum} of {count} records")))
+        })
     }
 
-    /// Writes the logs of all nodes into a folder.
+    fn compare_replicas(&self) -> Result<()> {
+        let folders = |topic: &str, partition: i32| {
+            BROKERS.map(|id| self.cluster.disk(id).join(format!("{topic}-{partition}")))
+        };
+
+        let measured = self.clients.measured;
+        for partition in 0..measured.partitions {
+            wait_until("equal replicas", REPLICATED_WITHIN, || {
+                Ok(unless_ok(replicas::compare(&folders(
+                    measured.name,
+                    partition,
+                ))))
+            })?;
+        }
+
+        wait_until("equal compacted replicas", COMPACTED_WITHIN, || {
+            Ok(unless_ok(replicas::compare_compacted(&folders(
+                COMPACTED.name,
+                0,
+            ))))
+        })
+    }
+
+    fn interrupt_copier(&mut self) -> Result<()> {
+        if self.clients.copies.is_none() {
+            return Ok(());
+        }
+
+        self.clients.load.restart(COPIER)
+    }
+
+    /// Writes the logs of all nodes and clients into a folder.
     ///
     /// # Errors
     /// A file cannot be written.
     pub(crate) fn write_logs(&self, folder: &Path) -> Result<()> {
-        self.cluster.write_logs(folder)?;
-        let Some(copies) = &self.copies else {
-            return Ok(());
-        };
-        let file = folder.join("copier.log");
-        std::fs::write(&file, copies.log()).with_context(|| format!("write {}", file.display()))
+        fs::create_dir_all(folder).with_context(|| format!("create {}", folder.display()))?;
+
+        for node in self.cluster.nodes.iter() {
+            let file = folder.join(format!("node-{}.log", node.id));
+            fs::write(file, node.whole_log().join("\n") + "\n")?;
+        }
+
+        for name in PROGRAMS.map(|program| format!("{program}.log")) {
+            let log = self.cluster.nodes.folder().join(&name);
+            if log.exists() {
+                fs::copy(log, folder.join(name))?;
+            }
+        }
+
+        Ok(())
     }
 }

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use dohle_integration_tests::builds::{PREVIOUS_RELEASE, binary_of};
+use dohle_integration_tests::harness::journal::Role;
 use dohle_integration_tests::nodes::{Program, dohle};
 
 use crate::Common;
 use crate::cluster::Layout;
-use crate::journal::{Library, Role};
 use crate::measurement::{Plan, measure};
 use crate::peer::Peer;
 use crate::report;
@@ -78,11 +78,11 @@ pub(crate) fn run(arguments: &Arguments) -> Result<bool> {
 
 /// The pauses that are longer than in plain restarts.
 fn too_long(rounds: &[Round]) -> Vec<String> {
-    let mut longest: BTreeMap<(Kind, Library, Role), f64> = BTreeMap::new();
+    let mut longest: BTreeMap<(Kind, &str, Role), f64> = BTreeMap::new();
     for round in rounds {
         for sample in &round.samples {
             let longest = longest
-                .entry((round.kind, sample.library, sample.role))
+                .entry((round.kind, &sample.library, sample.role))
                 .or_default();
             *longest = longest.max(sample.slowest_record_ms);
         }
@@ -90,7 +90,7 @@ fn too_long(rounds: &[Round]) -> Vec<String> {
 
     let compared = longest.iter().filter_map(|((kind, library, role), pause)| {
         let plain = longest.get(&(Kind::Restart, *library, *role))?;
-        let client = format!("{} {}", library.name(), role.name());
+        let client = format!("{library} {}", role.name());
         (*pause > plain * FACTOR + MORE_MS).then(|| {
             let kind = kind.name();
             format!("{client}: the longest pause was {pause:.0} ms ({kind}), but {plain:.0} ms in plain restarts")
@@ -107,7 +107,7 @@ mod tests {
 
     fn round(kind: Kind, pauses: &[(Role, f64)]) -> Round {
         let sample = |(role, slowest_record_ms): &(Role, f64)| Sample {
-            library: Library::Java,
+            library: "java".to_owned(),
             role: *role,
             partition: 0,
             without_service_ms: 0.0,

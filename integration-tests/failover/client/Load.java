@@ -92,7 +92,7 @@ public final class Load {
                 rest(PLAIN);
                 next = System.nanoTime();
             }
-            String value = PLAIN + " " + sent / partitions + " " + now();
+            String value = sent / partitions + " " + PLAIN + " " + now();
             producer.send(new ProducerRecord<>(topic, (int) (sent % partitions), null, value), (metadata, error) -> {
                 if (error == null) {
                     print("acknowledged", metadata.partition(), metadata.offset(), value, now());
@@ -125,7 +125,7 @@ public final class Load {
             if (isResting) {
                 rest(TRANSACTIONAL);
             }
-            String value = TRANSACTIONAL + " " + number + " " + now();
+            String value = number + " " + TRANSACTIONAL + " " + now();
             if (number % ABORTED == 0) {
                 transact(producer, topic, partitions, value, false);
             }
