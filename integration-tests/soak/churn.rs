@@ -1,12 +1,12 @@
 //! Topics, ACLs, producers, transactional ids and groups that are used once. The nodes have to forget them.
 
 use anyhow::Result;
+use dohle_integration_tests::harness::cluster::Cluster;
 use dohle_integration_tests::observer::Observer;
 use dohle_integration_tests::waiting::PATIENCE;
 use rdkafka::ClientConfig;
 use rdkafka::producer::{BaseProducer, Producer};
 
-use crate::cluster::Cluster;
 use crate::topics::{PLAIN, TIERING};
 
 /// The number of rounds for which a topic lives. Its records reach the bucket in that time.
@@ -41,7 +41,7 @@ pub(crate) fn fill_controller_buffers(cluster: &Cluster) -> Result<()> {
 pub(crate) fn play(bootstrap: &str, round: usize) -> Result<()> {
     let observer = Observer::new(bootstrap)?;
     let name = |round| format!("passing-{round}");
-    observer.create_topic(&name(round), 1, &TIERING)?;
+    observer.create_topic(&name(round), 1, TIERING)?;
     observer.send_numbered(&name(round), 0, "value", 10)?;
 
     for id in (0..IDS).map(|index| format!("{}-{index}", name(round))) {

@@ -1,26 +1,31 @@
-//! The client programs: Kafka's own tools, Kafka Streams, and the drivers of librdkafka and franz-go.
+//! The clients: Kafka's own tools, Kafka Streams, the drivers of librdkafka and franz-go, and a producer of librdkafka
+//! in this process.
 
 use std::fs;
 use std::path::Path;
 use std::rc::Rc;
+use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use dohle_integration_tests::access::{PASSWORD, USER};
 use dohle_integration_tests::events::Event;
 use dohle_integration_tests::families::{Family, Play, families};
+use dohle_integration_tests::harness::cluster::Cluster;
+use dohle_integration_tests::harness::journal::Reports;
+use dohle_integration_tests::harness::librdkafka::Writer;
+use dohle_integration_tests::harness::load::{Client, Load, Start};
+use dohle_integration_tests::harness::record::{Claim, Moment};
+use dohle_integration_tests::harness::topic::Topic;
 use dohle_integration_tests::java::java;
 use dohle_integration_tests::kafka_tools::{KafkaTools, kafka_jars};
+use dohle_integration_tests::observer::reaching;
 use dohle_integration_tests::process::Running;
 use dohle_integration_tests::streams_copier;
 use serde_json::Value;
 
-use crate::audit::{Audit, word};
-use crate::cluster::Cluster;
-use crate::ledger::Claim;
-use crate::logs::append;
-use crate::topics::{OF_FRANZ_GO, OF_KAFKA, OF_STREAMS, PLAIN, SINGLE, TIERED};
+use crate::cluster::{SECURED, certificates, login};
+use crate::topics::{COMPACTED, OF_FRANZ_GO, OF_KAFKA, OF_STREAMS, PLAIN, SINGLE, TIERED};
 
-const PRODUCER: &str = "verifiable-producer";
 const COPIER: &str = "transactional-copier";
 const SHARE_GROUP: &str = "share-group";
 
@@ -77,180 +82,138 @@ impl Programs {
     }
 }
 
-type Start = Box<dyn Fn() -> Result<Running>>;
+/// Starts all clients, with their logs in `out`. All but Kafka's copier use TLS and log in. That one has no option for
+/// a login, so it uses the open listener, as the audit does.
+pub(crate) fn start(programs: Programs, cluster: &Cluster, out: &Path) -> Result<Load> {
+    cluster.tool(&format!(
+        "kafka-configs --alter --group {SHARE_GROUP} --add-config share.auto.offset.reset=earliest"
+    ))?;
 
-struct Client {
-    name: &'static str,
-    /// The group for which it reports deliveries, and their topic.
-    group: Option<(&'static str, &'static str)>,
-    start: Start,
-    process: Running,
+    let mut starter = Starter {
+        load: Load::new(reaching(&cluster.nodes.bootstrap())),
+        bootstrap: cluster.nodes.addresses(SECURED),
+        login: format!("{}\n{JAVA_SETTINGS}", login(cluster, PASSWORD)),
+        cluster,
+        out,
+    };
+    starter.start_tools(&Rc::new(programs.tools))?;
+    starter.start_streams()?;
+    starter.start_drivers(&programs.franz_go, &programs.librdkafka)?;
+    starter.start_writer();
+
+    Ok(starter.load)
 }
 
-/// The running programs. They are killed when this is dropped.
-pub(crate) struct Clients(Vec<Client>);
+/// Starts Kafka's copier again if it has ended. It does so at the end of its input, and after many errors.
+pub(crate) fn keep_copying(load: &mut Load) -> Result<()> {
+    if load.is_running(COPIER) {
+        return Ok(());
+    }
 
-impl Clients {
-    /// Starts all programs. All but Kafka's copier use TLS and log in.
-    pub(crate) fn start(programs: Programs, cluster: &Cluster, audit: &mut Audit) -> Result<Self> {
-        cluster.tool(&format!(
-            "kafka-configs --alter --group {SHARE_GROUP} --add-config share.auto.offset.reset=earliest"
-        ))?;
+    load.restart(COPIER)
+}
 
-        let Programs {
-            tools,
-            librdkafka,
-            franz_go,
-        } = programs;
-        let tools = Rc::new(tools);
-        let bootstrap = cluster.secured_bootstrap();
-        let plain = PLAIN.name;
-        let login = format!("{}\n{JAVA_SETTINGS}", cluster.login(PASSWORD));
-        let file = cluster.nodes.folder().join("java-client.properties");
-        fs::write(&file, format!("{login}\n{PRODUCER_SETTINGS}"))?;
+/// The name of a group, and the topic that it reads.
+type Group = (&'static str, Topic);
 
-        let secured = format!(
-            "--bootstrap-server {bootstrap} --command-config {} --topic {plain}",
-            file.display()
-        );
+struct Starter<'a> {
+    load: Load,
+    /// The addresses of the secured listener.
+    bootstrap: String,
+    /// The properties of a Java client there.
+    login: String,
+    cluster: &'a Cluster,
+    out: &'a Path,
+}
+
+impl Starter<'_> {
+    fn start_tools(&mut self, tools: &Rc<KafkaTools>) -> Result<()> {
         let tool = |name: &'static str, line: String| -> Start {
-            let tools = Rc::clone(&tools);
+            let tools = Rc::clone(tools);
             Box::new(move || tools.start(name, &line.split_whitespace().collect::<Vec<_>>()))
         };
 
-        let driver = |family: &Family,
-                      scenario: &'static str,
-                      (group, topic),
-                      more: &[(&'static str, &str)]|
-         -> Start {
-            let mut parameters = vec![
-                ("tls", cluster.certificates().path(USER)),
-                ("login", format!("{USER}:{PASSWORD}")),
-            ];
-            parameters.extend(
-                more.iter()
-                    .map(|(name, value)| (*name, (*value).to_owned())),
-            );
+        let file = self.cluster.nodes.folder().join("java-client.properties");
+        fs::write(&file, format!("{}\n{PRODUCER_SETTINGS}", self.login))?;
 
-            let family = family.clone();
-            let bootstrap = bootstrap.clone();
-            Box::new(move || {
-                family.start(&Play {
-                    scenario,
-                    bootstrap: &bootstrap,
-                    topic,
-                    group,
-                    parameters: &parameters,
-                })
-            })
-        };
+        let plain = PLAIN.name;
+        let secured = format!(
+            "--bootstrap-server {} --command-config {} --topic {plain}",
+            self.bootstrap,
+            file.display()
+        );
 
-        let mut clients = Vec::new();
-        let mut add =
-            |name, group: Option<(&'static str, &'static str)>, start: Start| -> Result<()> {
-                if let Some((group, topic)) = group {
-                    // A group that never receives anything has to be missed.
-                    audit.group(group, topic);
-                }
-
-                clients.push(Client {
-                    name,
-                    group,
-                    process: start()?,
-                    start,
-                });
-
-                Ok(())
-            };
-
-        add(
-            PRODUCER,
-            None,
-            tool(
-                "kafka-verifiable-producer",
-                format!("{secured} --throughput 20 --repeating-keys 24"),
-            ),
-        )?;
+        let line = format!("{secured} --throughput 20 --repeating-keys 24");
+        self.load.run(Client {
+            note: Box::new(note_sending),
+            ..self.client(
+                "verifiable-producer",
+                tool("kafka-verifiable-producer", line),
+            )
+        })?;
 
         let line = format!(
             "{secured} --group-id verifiable --group-protocol classic --session-timeout 10000 --verbose"
         );
-        add(
-            "verifiable-consumer",
-            Some(("verifiable", plain)),
-            tool("kafka-verifiable-consumer", line),
-        )?;
+        let start = tool("kafka-verifiable-consumer", line);
+        self.start_member("verifiable-consumer", ("verifiable", PLAIN), start)?;
 
         let line = format!(
             "--broker-list {} --input-topic {plain} --input-partition 0 --output-topic {} --consumer-group {COPIER} \
              --transactional-id {COPIER} --transaction-size 100 --enable-random-aborts --group-mode --use-group-metadata",
-            cluster.nodes.bootstrap(),
+            self.cluster.nodes.bootstrap(),
             OF_KAFKA.name
         );
+        self.load.run(Client {
+            may_end: true,
+            ..self.client(COPIER, tool("kafka-transactional-message-copier", line))
+        })
+    }
 
-        add(
-            COPIER,
-            None,
-            tool("kafka-transactional-message-copier", line),
-        )?;
-
-        let state = cluster.nodes.folder().join("streams");
-        let mut arguments = [&bootstrap, "streams", plain, OF_STREAMS.name, "3"]
+    fn start_streams(&mut self) -> Result<()> {
+        let state = self.cluster.nodes.folder().join("streams");
+        let state = state.display().to_string();
+        let arguments = [
+            &self.bootstrap,
+            "streams",
+            PLAIN.name,
+            OF_STREAMS.name,
+            "3",
+            &state,
+        ];
+        let settings = self.login.lines().chain(STREAMS_SETTINGS.lines());
+        let arguments: Vec<String> = arguments
+            .into_iter()
+            .chain(settings)
             .map(str::to_owned)
-            .to_vec();
-        arguments.push(state.display().to_string());
+            .collect();
 
-        arguments.extend(
-            login
-                .lines()
-                .chain(STREAMS_SETTINGS.lines())
-                .map(str::to_owned),
-        );
-
-        let streams = move || {
+        let start = move || {
             let mut command = streams_copier::command()?;
             command.args(&arguments);
             Running::start("Kafka Streams", command)
         };
-        add("streams", None, Box::new(streams))?;
+        self.load.run(self.client("streams", Box::new(start)))
+    }
 
+    fn start_drivers(&mut self, franz_go: &Family, librdkafka: &Family) -> Result<()> {
+        let name = "franz-go-copier";
         let endless = [("output", OF_FRANZ_GO.name), ("records", "2000000000")];
-        add(
-            "franz-go-copier",
-            None,
-            driver(
-                &franz_go,
-                "transactions",
-                ("franz-go-copier", SINGLE.name),
-                &endless,
-            ),
-        )?;
+        let start = self.driver(franz_go, "transactions", (name, SINGLE), &endless);
+        self.load.run(self.client(name, start))?;
 
-        let group = ("consumer-group", plain);
+        let group = ("consumer-group", PLAIN);
         for name in ["franz-go-member-1", "franz-go-member-2"] {
-            add(
-                name,
-                Some(group),
-                driver(
-                    &franz_go,
-                    "group-member",
-                    group,
-                    &[("protocol", "consumer")],
-                ),
-            )?;
+            let start = self.driver(franz_go, "group-member", group, &[("protocol", "consumer")]);
+            self.start_member(name, group, start)?;
         }
 
-        let group = (SHARE_GROUP, plain);
+        let group = (SHARE_GROUP, PLAIN);
         let quick = [("holds", "false"), ("work_ms", "0")];
         for name in ["franz-go-worker-1", "franz-go-worker-2"] {
-            add(
-                name,
-                Some(group),
-                driver(&franz_go, "share-worker", group, &quick),
-            )?;
+            let start = self.driver(franz_go, "share-worker", group, &quick);
+            self.start_member(name, group, start)?;
         }
-
-        let group = ("classic-group", TIERED.name);
 
         // A login times out at a node that is cut off. One that a node refuses is found in its log.
         let cooperative = [
@@ -259,124 +222,133 @@ impl Clients {
             ("assignor", "cooperative-sticky"),
             ("logins", "retry"),
         ];
-
+        let group = ("classic-group", TIERED);
         for name in ["librdkafka-member-1", "librdkafka-member-2"] {
-            add(
-                name,
-                Some(group),
-                driver(&librdkafka, "group-member", group, &cooperative),
-            )?;
-        }
-
-        Ok(Self(clients))
-    }
-
-    /// Passes the new reports of all clients to the audit, and writes their logs into `out`.
-    ///
-    /// # Errors
-    /// A report is a violation, or a client has ended that should not.
-    pub(crate) fn collect(&mut self, audit: &mut Audit, out: &Path) -> Result<()> {
-        for client in &mut self.0 {
-            let is_running = client.process.is_running();
-            client.collect(audit, out)?;
-            ensure!(
-                is_running || client.name == COPIER,
-                "{} has ended, and its log says why",
-                client.name
-            );
+            let start = self.driver(librdkafka, "group-member", group, &cooperative);
+            self.start_member(name, group, start)?;
         }
 
         Ok(())
     }
 
-    /// Starts Kafka's copier again if it has ended. It does so at the end of its input, and after many errors.
-    pub(crate) fn keep_copying(&mut self, audit: &mut Audit, out: &Path) -> Result<()> {
-        if self.named(COPIER)?.process.is_running() {
-            Ok(())
-        } else {
-            self.restart(COPIER, audit, out)
-        }
+    fn start_writer(&mut self) {
+        let authority = certificates(self.cluster).path("trust/ca.pem");
+        let settings = [
+            ("bootstrap.servers", self.bootstrap.as_str()),
+            ("security.protocol", "sasl_ssl"),
+            ("ssl.ca.location", &authority),
+            ("sasl.mechanism", "SCRAM-SHA-512"),
+            ("sasl.username", USER),
+            ("sasl.password", PASSWORD),
+            // Longer than any fault. If a login is renewed and times out, librdkafka fails the records that wait for
+            // it.
+            ("socket.timeout.ms", "60000"),
+            ("reconnect.backoff.max.ms", "1000"),
+        ];
+
+        let writer = Writer {
+            name: "librdkafka",
+            topics: vec![TIERED, COMPACTED, SINGLE],
+            interval: Duration::from_millis(200),
+            value_bytes: 1000,
+        };
+        self.load.produce(writer, &settings);
     }
 
-    /// Kills a client, and starts it again.
-    pub(crate) fn restart(&mut self, name: &str, audit: &mut Audit, out: &Path) -> Result<()> {
-        let client = self.named(name)?;
-        client.process.kill();
-        client.process.wait_for_end_of_output();
-        client.collect(audit, out)?;
-        client.process = (client.start)()?;
-        Ok(())
+    fn start_member(&mut self, name: &'static str, group: Group, start: Start) -> Result<()> {
+        // A group that never receives anything has to be missed.
+        self.load.journal.lock().ledger.group(group.0, &group.1);
+
+        self.load.run(Client {
+            note: Box::new(move |line, reports| note_reading(line, &group, reports)),
+            ..self.client(name, start)
+        })
     }
 
-    fn named(&mut self, name: &str) -> Result<&mut Client> {
-        self.0
-            .iter_mut()
-            .find(|client| client.name == name)
-            .context("unknown client")
+    fn client(&self, name: &'static str, start: Start) -> Client {
+        Client::new(name, self.out.to_owned(), start)
+    }
+
+    fn driver(
+        &self,
+        family: &Family,
+        scenario: &'static str,
+        (group, topic): Group,
+        more: &[(&'static str, &str)],
+    ) -> Start {
+        let mut parameters = vec![
+            ("tls", certificates(self.cluster).path(USER)),
+            ("login", format!("{USER}:{PASSWORD}")),
+        ];
+        parameters.extend(
+            more.iter()
+                .map(|(name, value)| (*name, (*value).to_owned())),
+        );
+
+        let family = family.clone();
+        let bootstrap = self.bootstrap.clone();
+        Box::new(move || {
+            family.start(&Play {
+                scenario,
+                bootstrap: &bootstrap,
+                topic: topic.name,
+                group,
+                parameters: &parameters,
+            })
+        })
     }
 }
 
-impl Client {
-    fn collect(&self, audit: &mut Audit, out: &Path) -> Result<()> {
-        append(out, self.name, &self.process.take_errors())?;
-        self.process
-            .take_output()
-            .iter()
-            .try_for_each(|line| self.note(line, audit))
-            .context(self.name)
-    }
-
-    fn note(&self, line: &str, audit: &mut Audit) -> Result<()> {
-        // Kafka's tools print JSON, and drivers print events.
-        let report: Value = serde_json::from_str(line).unwrap_or_default();
-
-        let place = |it: &Value| -> Result<(i32, i64)> {
-            let (partition, offset) = it["partition"]
-                .as_i64()
-                .zip(it["offset"].as_i64())
-                .context(line.to_owned())?;
-            Ok((partition.try_into()?, offset))
-        };
-
-        let claim = |(partition, offset), value: Option<&str>| -> Result<Claim> {
-            Ok(Claim {
-                partition,
-                offset,
-                number: word(value.map(str::as_bytes), 0)?,
-            })
-        };
-
-        let Some((group, topic)) = self.group else {
-            match report["name"].as_str() {
-                Some("producer_send_success") => audit.acknowledge(
-                    PLAIN.name,
-                    claim(place(&report)?, report["value"].as_str())?,
-                ),
-                Some("producer_send_error") => bail!("an error reached the application: {line}"),
-                _ => {}
-            }
-
-            return Ok(());
-        };
-
-        let group = audit.group(group, topic);
-
-        match (report["name"].as_str(), Event::parse(line)?) {
-            (Some("record_data"), _) => {
-                group.receive(claim(place(&report)?, report["value"].as_str())?)
-            }
-            (Some("offsets_committed"), _) if report["success"] == true => {
-                let mut offsets = report["offsets"].as_array().into_iter().flatten();
-                offsets.try_for_each(|it| {
-                    place(it).map(|(partition, offset)| group.commit(partition, offset))
-                })
-            }
-            (_, Some(Event::Received(it))) => {
-                group.receive(claim((it.partition, it.offset), Some(&it.value))?)
-            }
-            // Of the members of groups, only share workers print this.
-            (_, Some(Event::Committed(partition, offset))) => group.accept(partition, offset),
-            _ => Ok(()),
+/// Notes a report of Kafka's `VerifiableProducer`.
+fn note_sending(line: &str, reports: &mut Reports) -> Result<()> {
+    let report: Value = serde_json::from_str(line).unwrap_or_default();
+    match report["name"].as_str() {
+        Some("producer_send_success") => {
+            reports.acknowledged(&PLAIN, claim(&report)?, Moment::now())
         }
+        Some("producer_send_error") => bail!("an error reached the application: {line}"),
+        _ => {}
     }
+
+    Ok(())
+}
+
+/// Notes a report of a member of a group. Kafka's tools print JSON, and drivers print events.
+fn note_reading(line: &str, (group, topic): &Group, reports: &mut Reports) -> Result<()> {
+    let report: Value = serde_json::from_str(line).unwrap_or_default();
+    match (report["name"].as_str(), Event::parse(line)?) {
+        (Some("record_data"), _) => reports.received(group, topic, claim(&report)?, Moment::now()),
+        (Some("offsets_committed"), _) if report["success"] == true => {
+            for committed in report["offsets"].as_array().into_iter().flatten() {
+                let (partition, offset) = place(committed)?;
+                reports.ledger.group(group, topic).commit(partition, offset);
+            }
+
+            Ok(())
+        }
+        (_, Some(Event::Received(record))) => {
+            let claim = Claim::parse(record.partition, record.offset, &record.value)?;
+            reports.received(group, topic, claim, Moment::now())
+        }
+        // Of the members of groups, only share workers print this.
+        (_, Some(Event::Committed(partition, offset))) => {
+            reports.ledger.group(group, topic).accept(partition, offset)
+        }
+        _ => Ok(()),
+    }
+}
+
+fn claim(report: &Value) -> Result<Claim> {
+    let (partition, offset) = place(report)?;
+    Claim::parse(
+        partition,
+        offset,
+        report["value"].as_str().unwrap_or_default(),
+    )
+}
+
+fn place(report: &Value) -> Result<(i32, i64)> {
+    let place = report["partition"].as_i64().zip(report["offset"].as_i64());
+    let (partition, offset) = place.with_context(|| report.to_string())?;
+    Ok((partition.try_into()?, offset))
 }

@@ -5,14 +5,15 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use dohle_integration_tests::process::said;
+use dohle_integration_tests::harness::cluster::copy_folder;
+use dohle_integration_tests::harness::faults::Fault;
+use dohle_integration_tests::harness::unless_ok;
 
-use crate::cluster::dohle_as_node;
 use crate::run::Run;
 use crate::topics::{COMPACTED, OF_FRANZ_GO, OF_STREAMS};
 
 /// No client reads the old records of these topics. One that did could meet a flipped bit before a check does.
-const DAMAGED_TOPICS: [&str; 3] = [OF_STREAMS.name, OF_FRANZ_GO.name, COMPACTED];
+const DAMAGED_TOPICS: [&str; 3] = [OF_STREAMS.name, OF_FRANZ_GO.name, COMPACTED.name];
 
 /// What happens to a segment.
 #[derive(Debug, Clone, Copy)]
@@ -25,7 +26,7 @@ enum Damage {
 impl Run {
     /// Damages one segment of some replicas while their node is shut down, and waits for the repairs.
     pub(crate) fn damage_segments(&mut self, id: i32) -> Result<()> {
-        self.cluster.nodes[id].stop()?;
+        self.cluster.inject(&[id], &Fault::Stop)?;
 
         let mut details = Vec::new();
         for folder in sorted_entries(&self.cluster.disk(id))?
@@ -51,20 +52,13 @@ impl Run {
         }
 
         self.announce(&format!("node {id}: {}", details.join(", ")));
-        self.cluster.start_again(&[id])?;
+        self.cluster.heal(&[id], &Fault::Stop)?;
 
         self.wait_until("the repairs", |run| {
-            let check = |topic| {
-                dohle_as_node(
-                    &run.cluster.nodes,
-                    &format!("recover check --topic {topic}"),
-                )
-            };
-
+            let check = |topic| run.cluster.tool(&format!("recover check --topic {topic}"));
             Ok(DAMAGED_TOPICS
                 .into_iter()
-                .find_map(|topic| check(topic).err())
-                .map(|error| format!("{error:#}")))
+                .find_map(|topic| unless_ok(check(topic))))
         })
     }
 
@@ -73,17 +67,17 @@ impl Run {
         self.announce(&format!("node {id} goes back by {seconds} s"));
 
         let snapshot = self.cluster.nodes.folder().join("snapshot");
-        self.cluster.nodes[id].stop()?;
-        copy_contents(&self.cluster.disk(id), &snapshot)?;
-        self.cluster.start_again(&[id])?;
-        self.wait_until("a healthy cluster", |run| Ok(run.sickness()))?;
+        self.cluster.inject(&[id], &Fault::Stop)?;
+        copy_folder(&self.cluster.disk(id), &snapshot)?;
+        self.cluster.heal(&[id], &Fault::Stop)?;
+        self.wait_until_healthy()?;
         self.last(seconds)?;
-        self.cluster.nodes[id].kill();
+        self.cluster.inject(&[id], &Fault::Kill)?;
         self.cluster.erase_disk(id)?;
-        copy_contents(&snapshot, &self.cluster.disk(id))?;
+        copy_folder(&snapshot, &self.cluster.disk(id))?;
         fs::remove_dir_all(&snapshot)?;
 
-        self.cluster.start_again(&[id])
+        self.cluster.heal(&[id], &Fault::Kill)
     }
 }
 
@@ -129,16 +123,4 @@ fn sorted_entries(folder: &Path) -> Result<Vec<PathBuf>> {
         .collect::<Result<Vec<_>>>()?;
     paths.sort();
     Ok(paths)
-}
-
-fn copy_contents(from: &Path, to: &Path) -> Result<()> {
-    said(
-        "cp",
-        &[
-            "-a",
-            &from.join(".").display().to_string(),
-            &to.display().to_string(),
-        ],
-    )
-    .map(drop)
 }

@@ -1,4 +1,5 @@
-//! The faults. Each one is healed before it returns, and the cluster must survive each without the loss of a record.
+//! The faults of a soak, with their nodes and their lengths. Each one is healed before it returns, and the cluster must
+//! survive each without the loss of a record.
 
 use std::fmt;
 use std::fs;
@@ -6,15 +7,15 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::ValueEnum;
-use dohle_integration_tests::machines::Fault;
-use rustix::process::Signal;
+use dohle_integration_tests::harness::clocks::JUMP_MAX;
+use dohle_integration_tests::harness::faults::Fault;
+use dohle_integration_tests::machines::Fault::{Apart, Cut, Deaf, FullDisk, Mute};
 use serde_json::json;
 
 use crate::clients::RESTARTABLE;
-use crate::clocks::{self, JUMP_MAX};
-use crate::cluster::{ELDER, MORTALS, NODES};
+use crate::cluster::{ELDER, MORTALS, NODES, certificates};
 use crate::run::Run;
-use crate::topics::{COMPACTED, PARTITIONS, TOPICS};
+use crate::topics::TOPICS;
 
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -70,51 +71,28 @@ impl Run {
             Kind::Kill => {
                 let count = self.dice.pick(&[1, 1, 2]);
                 let killed = &self.dice.shuffled(&MORTALS)[..count];
-                self.announce(&format!("nodes {killed:?} for {seconds} s"));
-                killed.iter().for_each(|id| self.cluster.nodes[*id].kill());
-                self.last(seconds)?;
-
-                self.cluster.start_again(killed)
+                self.suffer(killed, &Fault::Kill, seconds)
             }
-            Kind::Absence => {
-                self.announce(&format!("node {mortal} for {} s", 15 + seconds));
-                self.cluster.nodes[mortal].stop()?;
-                self.last(15 + seconds)?;
-                self.cluster.start_again(&[mortal])
-            }
-            Kind::Pause => {
-                self.announce(&format!("node {any} for {seconds} s"));
-                self.cluster.nodes[any].signal(Signal::STOP)?;
-                self.last(seconds)?;
-                self.cluster.nodes[any].signal(Signal::CONT)
-            }
+            Kind::Absence => self.suffer(&[mortal], &Fault::Stop, 15 + seconds),
+            Kind::Pause => self.suffer(&[any], &Fault::Pause, seconds),
             Kind::Cut => {
-                let fault = self.dice.pick(&[Fault::Cut, Fault::Mute, Fault::Deaf]);
-                self.fail_machine(any, fault, seconds)
+                let failure = self.dice.pick(&[Cut, Mute, Deaf]);
+                self.suffer(&[any], &Fault::Machine(failure), seconds)
             }
-            Kind::Split => self.fail_machine(any, Fault::Apart, seconds),
+            Kind::Split => self.suffer(&[any], &Fault::Machine(Apart), seconds),
             Kind::FullDisk => self.fill_disk(mortal, seconds),
-            Kind::LostDisk => {
-                self.announce(&format!("node {mortal}"));
-                self.cluster.nodes[mortal].kill();
-                self.cluster.replace_disk(mortal)?;
-                self.cluster.start_again(&[mortal])
-            }
+            Kind::LostDisk => self.suffer(&[mortal], &Fault::LostDisk, 0),
             Kind::Damage => self.damage_segments(mortal),
             Kind::OldDisk => self.restore_old_disk(mortal, seconds),
             Kind::Clock => {
-                let jump = i64::try_from(self.dice.roll(JUMP_MAX / 2..=JUMP_MAX))?
-                    * self.dice.pick(&[-1, 1]);
-                self.announce(&format!("node {any} by {jump:+} s for {} s", 3 + seconds));
-                clocks::set(&self.cluster.nodes[any], jump)?;
-                self.last(3 + seconds)?;
-
-                clocks::set(&self.cluster.nodes[any], 0)
+                let jump = i64::try_from(self.dice.roll(JUMP_MAX / 2..=JUMP_MAX))?;
+                let sign = self.dice.pick(&[-1, 1]);
+                self.suffer(&[any], &Fault::Clock(sign * jump), 3 + seconds)
             }
             Kind::Move => self.move_partitions(),
             Kind::Certificates => {
                 self.announce("all nodes");
-                self.cluster.certificates().renew()?;
+                certificates(&self.cluster).renew()?;
                 NODES
                     .into_iter()
                     .try_for_each(|id| self.wait_for_log(id, &["use the renewed certificates"]))
@@ -122,14 +100,14 @@ impl Run {
             Kind::Upgrade => self.upgrade(),
             Kind::Bucket => {
                 self.announce(&format!("for {seconds} s"));
-                self.cluster.store.kill()?;
+                self.store.kill()?;
                 self.last(seconds)?;
-                self.cluster.store.start()
+                self.store.start()
             }
             Kind::Client => {
                 let name = self.dice.pick(&RESTARTABLE);
                 self.announce(name);
-                self.clients.restart(name, &mut self.audit, &self.out)
+                self.load.restart(name)
             }
         }
     }
@@ -139,11 +117,11 @@ impl Run {
         self.watch_for(Duration::from_secs(seconds))
     }
 
-    fn fail_machine(&mut self, id: i32, fault: Fault, seconds: u64) -> Result<()> {
-        self.announce(&format!("node {id} is {fault:?} for {seconds} s"));
-        self.cluster.set_fault(id, fault, true)?;
+    fn suffer(&mut self, ids: &[i32], fault: &Fault, seconds: u64) -> Result<()> {
+        self.announce(&format!("{fault:?} of the nodes {ids:?} for {seconds} s"));
+        self.cluster.inject(ids, fault)?;
         self.last(seconds)?;
-        self.cluster.set_fault(id, fault, false)
+        self.cluster.heal(ids, fault)
     }
 
     fn fill_disk(&mut self, id: i32, seconds: u64) -> Result<()> {
@@ -151,17 +129,14 @@ impl Run {
 
         // A controller without room for its metadata exits.
         self.may_exit = self.cluster.nodes[id].is_controller().then_some(id);
-        self.cluster.set_fault(id, Fault::FullDisk, true)?;
+        self.cluster.inject(&[id], &Fault::Machine(FullDisk))?;
         self.wait_for_log(id, &["the disk is almost full", "No space left on device"])?;
         self.last(seconds)?;
-        self.cluster.set_fault(id, Fault::FullDisk, false)?;
+        self.cluster.heal(&[id], &Fault::Machine(FullDisk))?;
 
         // The node may be on its way out, so it is watched until the cluster has recovered.
         self.wait_until("the node to recover or to start again", |run| {
-            if !run.cluster.nodes[id].is_running() {
-                run.cluster.start_again(&[id])?;
-            }
-
+            run.cluster.keep_running(id)?;
             Ok(run.sickness())
         })?;
 
@@ -170,10 +145,7 @@ impl Run {
     }
 
     fn move_partitions(&mut self) -> Result<()> {
-        let of_load = TOPICS
-            .iter()
-            .map(|topic| (topic.name, topic.partitions))
-            .chain([(COMPACTED, PARTITIONS)]);
+        let of_load = TOPICS.iter().map(|topic| (topic.name, topic.partitions));
         let internal = [
             ("__consumer_offsets", 4),
             ("__transaction_state", 4),
@@ -215,11 +187,11 @@ impl Run {
         self.other_build = Some(self.cluster.nodes[MORTALS[0]].program.clone());
         self.announce(&format!("all but node {ELDER} to {next:?}"));
 
+        let fault = Fault::Upgrade(next);
         for id in self.dice.shuffled(&MORTALS) {
-            self.cluster.nodes[id].stop()?;
-            self.cluster.nodes[id].program = next.clone();
-            self.cluster.start_again(&[id])?;
-            self.wait_until("a healthy cluster", |run| Ok(run.sickness()))?;
+            self.cluster.inject(&[id], &fault)?;
+            self.cluster.heal(&[id], &fault)?;
+            self.wait_until_healthy()?;
         }
 
         Ok(())

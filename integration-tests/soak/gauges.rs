@@ -6,10 +6,12 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use dohle_integration_tests::harness::cluster::Cluster;
 use dohle_integration_tests::memory::Memory;
 use dohle_integration_tests::nodes::{Node, Nodes};
+use dohle_integration_tests::store::Store;
 
-use crate::cluster::{Cluster, ELDER, NODES};
+use crate::cluster::{ELDER, NODES};
 use crate::growth::Series;
 use crate::mirror;
 
@@ -107,10 +109,9 @@ impl Gauges {
     }
 
     /// Counts what the cluster stores. It must be healthy.
-    pub(crate) fn take_stock(&mut self, cluster: &Cluster) -> Result<()> {
+    pub(crate) fn take_stock(&mut self, cluster: &Cluster, store: &dyn Store) -> Result<()> {
         // The backups that a restore could need after a loss are kept for a month.
-        let objects = cluster
-            .store
+        let objects = store
             .objects()?
             .iter()
             .filter(|path| !path.contains("/kept/"))

@@ -1,10 +1,6 @@
-//! Writes logs to files as they come, and finds the errors in those of the nodes that no fault explains.
+//! Finds the errors in the logs of the nodes that no fault explains.
 
-use std::fs::File;
-use std::io::Write;
-use std::path::Path;
-
-use anyhow::{Context, Result};
+use dohle_integration_tests::harness::logs::is_error;
 
 use crate::faults::Kind;
 
@@ -19,18 +15,6 @@ const EXPLAINED: [(Kind, &str); 7] = [
     (Kind::Damage, "cannot replicate a partition from its leader"),
 ];
 
-/// Adds lines to the file `NAME.log` in `out`.
-pub(crate) fn append(out: &Path, name: &str, lines: &[String]) -> Result<()> {
-    if lines.is_empty() {
-        return Ok(());
-    }
-
-    let file = out.join(format!("{name}.log"));
-    let opened = File::options().create(true).append(true).open(&file);
-    let written = opened.and_then(|mut it| it.write_all((lines.join("\n") + "\n").as_bytes()));
-    written.with_context(|| format!("write {}", file.display()))
-}
-
 /// Whether a line of a node's log is an error that the fault of this round does not explain. None explains a panic.
 pub(crate) fn is_unexplained(line: &str, fault: Option<Kind>) -> bool {
     let is_explained = || {
@@ -42,7 +26,7 @@ pub(crate) fn is_unexplained(line: &str, fault: Option<Kind>) -> bool {
     // All clients have valid logins, so a refusal is an error, too. A delayed request may outlast its session, though.
     let is_refusal =
         line.contains("not authenticated: ") && !line.contains("the session has ended");
-    line.contains("panicked") || is_refusal || line.contains(" ERROR ") && !is_explained()
+    line.contains("panicked") || is_refusal || is_error(line) && !is_explained()
 }
 
 #[cfg(test)]

@@ -1,43 +1,39 @@
 //! Runs all capabilities together under random faults, for as long as it is told, and looks for what only that shows.
 //!
-//! A run (`run.rs`) has a cluster (`cluster.rs`) with a mirror (`mirror.rs`), and a load (`clients.rs`, `writer.rs`,
-//! `churn.rs`) on some topics (`topics.rs`). Each round has one fault (`faults.rs`), and ends with an audit of the
-//! records (`audit.rs`). The logs (`logs.rs`) and the resources (`gauges.rs`, `growth.rs`) are watched all the time.
+//! This is a plan for the harness. A run (`run.rs`) has a cluster (`cluster.rs`) with a mirror (`mirror.rs`), and a
+//! load (`clients.rs`, `churn.rs`) on some topics (`topics.rs`). Each round has one fault (`faults.rs`), and ends with
+//! an audit of the records. The logs (`logs.rs`) and the resources (`gauges.rs`, `growth.rs`) are watched all the time.
 
-mod audit;
 mod churn;
 mod clients;
-mod clocks;
 mod cluster;
-mod compacted;
 mod damage;
 mod dice;
 mod faults;
 mod gauges;
-mod groups;
 mod growth;
-mod ledger;
 mod logs;
 mod mirror;
 mod page;
 mod run;
 mod topics;
-mod writer;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::{Parser, ValueEnum};
 use dohle_integration_tests::builds::binary_of;
+use dohle_integration_tests::harness::clocks;
+use dohle_integration_tests::harness::record::Moment;
 use dohle_integration_tests::nodes::Program;
 use dohle_integration_tests::requirement::{Missing, program, skip};
 use dohle_integration_tests::{hosts, interrupt};
 
 use crate::clients::Programs;
-use crate::cluster::Equipment;
+use crate::cluster::Means;
 use crate::faults::Kind;
 use crate::page::Page;
 use crate::run::Run;
@@ -72,7 +68,7 @@ fn main() -> Result<ExitCode> {
 
     let seed = arguments
         .seed
-        .unwrap_or_else(|| now_ms().unsigned_abs() % 1_000_000);
+        .unwrap_or_else(|| Moment::now().timestamp_ms().unsigned_abs() % 1_000_000);
     let out = std::path::absolute(arguments.out.join(format!("seed-{seed}")))?;
     empty(&out).with_context(|| format!("create {}", out.display()))?;
 
@@ -87,13 +83,13 @@ fn main() -> Result<ExitCode> {
         .transpose()?
         .map(Program::Dohle);
 
-    let (equipment, kinds) = equip(&arguments.faults, other_build, &mut page)?;
+    let (means, kinds) = equip(&arguments.faults, other_build, &mut page)?;
     say(&format!(
         "seed {seed}: starting the nodes and the clients, with their logs in {}",
         out.display()
     ));
 
-    let mut run = Run::start(equipment, programs, seed, &out)?;
+    let mut run = Run::start(means, programs, seed, &out)?;
     let outcome = run.play(&kinds, length, &mut page);
     let has_passed = outcome.is_ok();
     page.verdict = outcome.map_or_else(
@@ -123,7 +119,7 @@ fn equip(
     wanted: &[Kind],
     other_build: Option<Program>,
     page: &mut Page,
-) -> Result<(Equipment, Vec<Kind>)> {
+) -> Result<(Means, Vec<Kind>)> {
     let machines = program("mkfs.ext4", "-V", "small disks")
         .and_then(|()| program("ip", "-V", "network namespaces"))
         .and_then(|()| {
@@ -163,7 +159,7 @@ fn equip(
     }
 
     Ok((
-        Equipment {
+        Means {
             has_machines: machines.is_ok(),
             libfaketime: libfaketime.ok(),
             other_build,
@@ -177,14 +173,6 @@ fn empty(folder: &Path) -> std::io::Result<()> {
         fs::remove_dir_all(folder)?;
     }
     fs::create_dir_all(folder)
-}
-
-/// Milliseconds since 1970, by the clock of the machine.
-fn now_ms() -> i64 {
-    let since_1970 = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    i64::try_from(since_1970.as_millis()).unwrap_or(i64::MAX)
 }
 
 #[expect(clippy::print_stderr, reason = "this is the progress of a program")]

@@ -4,20 +4,28 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use dohle_integration_tests::harness::Behind;
+use dohle_integration_tests::harness::audit::Audit;
+use dohle_integration_tests::harness::cluster::{Cluster, copy_folder};
+use dohle_integration_tests::harness::history::History;
+use dohle_integration_tests::harness::journal::Role;
+use dohle_integration_tests::harness::ledger::Marks;
+use dohle_integration_tests::harness::load::Load;
+use dohle_integration_tests::harness::logs::append;
+use dohle_integration_tests::harness::record::Claim;
 use dohle_integration_tests::interrupt::wait_for;
-use dohle_integration_tests::nodes::{Node, Nodes, Program};
+use dohle_integration_tests::nodes::{Node, Program};
 use dohle_integration_tests::observer::Observer;
-use dohle_integration_tests::process::said;
+use dohle_integration_tests::store::Store;
 
-use crate::audit::{Audit, Behind, Marks};
-use crate::clients::{Clients, Programs};
-use crate::cluster::{Cluster, Equipment, NODES};
+use crate::clients::{self, Programs, keep_copying};
+use crate::cluster::{self, Means, NODES};
 use crate::dice::Dice;
 use crate::faults::Kind;
 use crate::gauges::Gauges;
 use crate::growth::judged_from;
 use crate::page::{Page, Round};
-use crate::writer::Writer;
+use crate::topics::{OF_FRANZ_GO, OF_KAFKA, TOPICS};
 use crate::{churn, logs, mirror, say, topics};
 
 /// How long the cluster and its clients may take for each step of a recovery.
@@ -29,11 +37,10 @@ const BETWEEN_LOOKS: Duration = Duration::from_secs(1);
 
 /// The fields are dropped in this order: the clients end while the nodes are still there.
 pub(crate) struct Run {
-    pub(crate) clients: Clients,
-    writer: Writer,
-    mirror: Nodes,
+    pub(crate) load: Load,
+    mirror: Cluster,
     pub(crate) cluster: Cluster,
-    pub(crate) audit: Audit,
+    pub(crate) store: Box<dyn Store>,
     pub(crate) gauges: Gauges,
     pub(crate) dice: Dice,
     /// The build that the next upgrade installs.
@@ -41,43 +48,38 @@ pub(crate) struct Run {
     /// The node whose exit the current fault explains.
     pub(crate) may_exit: Option<i32>,
     /// The folder for the logs.
-    pub(crate) out: PathBuf,
+    out: PathBuf,
     /// The fault of this round, and what it does.
     fault: Option<(Kind, String)>,
     /// What the nodes of the cluster have logged in this round, with their ids.
     logged: Vec<(i32, String)>,
-    /// How far the last audit has got.
+    /// The goals of the last audit.
     audited: Marks,
 }
 
 impl Run {
     /// Starts the cluster, its mirror and the load.
-    pub(crate) fn start(
-        equipment: Equipment,
-        programs: Programs,
-        seed: u64,
-        out: &Path,
-    ) -> Result<Self> {
-        let cluster = Cluster::start(&equipment)?;
-        let observer = Observer::new(&cluster.nodes.bootstrap())?;
-        wait_for("all brokers", RECOVERY_MAX, || {
-            Ok((observer.brokers()? == NODES.len()).then_some(()))
-        })?;
+    pub(crate) fn start(means: Means, programs: Programs, seed: u64, out: &Path) -> Result<Self> {
+        let (cluster, store) = cluster::start(&means)?;
+        let observer = cluster.observer()?;
         observer.await_tiering()?;
         churn::fill_controller_buffers(&cluster)?;
-        topics::create(&observer)?;
+        TOPICS
+            .iter()
+            .try_for_each(|topic| topic.create(&observer))?;
 
         let mirror = mirror::start(&cluster)?;
-        let mut audit = Audit::new(cluster.nodes.bootstrap(), mirror.bootstrap());
+        let mut load = clients::start(programs, &cluster, out)?;
+        load.mirror = Some(mirror.nodes.bootstrap());
+
         Ok(Self {
-            clients: Clients::start(programs, &cluster, &mut audit)?,
-            writer: Writer::start(&cluster)?,
+            load,
             mirror,
             cluster,
-            audit,
+            store,
             gauges: Gauges::new(),
             dice: Dice::new(seed),
-            other_build: equipment.other_build,
+            other_build: means.other_build,
             may_exit: None,
             out: out.to_owned(),
             // The store has just started, as after this fault, and may answer the first writes with an error.
@@ -95,10 +97,7 @@ impl Run {
         let played = self.play_rounds(kinds, length, page);
         if played.is_err() {
             // The files should have the last lines. Whatever else this finds is not the first violation.
-            let _ = (
-                self.read_logs(),
-                self.clients.collect(&mut self.audit, &self.out),
-            );
+            let _ = (self.read_logs(), self.load.collect());
             page.note(match self.keep_disks() {
                 Ok(()) => "the disks of all nodes are beside the logs".to_owned(),
                 Err(error) => format!("the disks could not be kept: {error:#}"),
@@ -119,7 +118,7 @@ impl Run {
         }
 
         let end = self.gauges.seconds();
-        page.note(self.audit.summary(judged_from(end).is_some())?);
+        page.note(self.summary(judged_from(end).is_some())?);
 
         let Some(from) = judged_from(end) else {
             page.note("growth is not judged, because the run is too short".to_owned());
@@ -154,7 +153,7 @@ impl Run {
 
             let kind = left.pop().context("there are no faults")?;
             self.fault = None;
-            self.clients.keep_copying(&mut self.audit, &self.out)?;
+            keep_copying(&mut self.load)?;
             churn::play(&self.cluster.nodes.bootstrap(), page.rounds.len())
                 .context("short-lived topics and ids")?;
             self.watch()?;
@@ -202,7 +201,7 @@ impl Run {
 
         // A replica that has stopped fetching leaves the ISR only after a while, perhaps after the check of its round.
         self.watch_for(REPLICA_LAG_MAX)?;
-        self.wait_until("a healthy cluster", |run| Ok(run.sickness()))?;
+        self.wait_until_healthy()?;
 
         if judged_from(self.gauges.seconds()).is_some() {
             self.wait_until("retention", |run| topics::overdue(&run.cluster))?;
@@ -216,65 +215,100 @@ impl Run {
 
     /// Kills all nodes, and copies their disks. A seed does not repeat a violation, so they are the only evidence.
     fn keep_disks(&mut self) -> Result<()> {
-        self.cluster
-            .nodes
-            .iter_mut()
-            .chain(self.mirror.iter_mut())
+        let nodes = self.cluster.nodes.iter_mut();
+        nodes
+            .chain(self.mirror.nodes.iter_mut())
             .for_each(Node::kill);
 
-        let of_cluster = NODES.map(|id| (format!("node-{id}"), self.cluster.disk(id)));
-        for (name, disk) in of_cluster
-            .into_iter()
-            .chain([("mirror".to_owned(), self.mirror[mirror::NODE].data())])
-        {
-            said(
-                "cp",
-                &[
-                    "-a",
-                    &disk.display().to_string(),
-                    &self.out.join(name).display().to_string(),
-                ],
-            )?;
+        for id in NODES {
+            copy_folder(&self.cluster.disk(id), &self.out.join(format!("node-{id}")))?;
         }
 
-        Ok(())
+        copy_folder(&self.mirror.disk(mirror::NODE), &self.out.join("mirror"))
     }
 
     /// Waits until all is well, and audits the records.
     fn recover(&mut self) -> Result<()> {
-        self.wait_until("a healthy cluster", |run| Ok(run.sickness()))?;
+        self.wait_until_healthy()?;
 
-        let before = self.audit.acknowledged.clone();
-        self.wait_until("the producers", |run| Ok(run.audit.unserved_since(&before)))?;
+        let before = self.load.journal.lock().ledger.acknowledged();
+        self.wait_until("the producers", |run| {
+            Ok(run
+                .load
+                .journal
+                .lock()
+                .ledger
+                .unserved_since(&TOPICS, &before))
+        })?;
 
-        let goals = self.audit.begin();
+        // Kafka's copier works off the previous round during each fault, so it only has to reach the earlier goals.
+        let goals = self.load.journal.lock().ledger.acknowledged();
+        let earlier = std::mem::replace(&mut self.audited, goals.clone());
+        let mut of_copier = Audit::new(&[OF_KAFKA], earlier);
+
+        let mut others = TOPICS.to_vec();
+        others.retain(|topic| topic.name != OF_KAFKA.name);
+        let mut of_others = Audit::new(&others, goals);
+
         self.wait_until(
             "all acknowledged records to be stored, copied and received",
             |run| {
-                let behind = run.audit.pursue(&goals, &run.audited, &run.writer)?;
-                if behind
-                    .as_ref()
-                    .is_some_and(|it| it.starts_with(topics::OF_KAFKA.name))
-                {
-                    run.clients.keep_copying(&mut run.audit, &run.out)?;
+                let behind = of_others.pursue(&run.load)?;
+                let uncopied = of_copier.pursue(&run.load)?;
+                if uncopied.is_some() {
+                    keep_copying(&mut run.load)?;
                 }
 
-                Ok(behind)
+                Ok(behind.or(uncopied))
             },
         )?;
 
-        self.audited = goals;
-        self.gauges.take_stock(&self.cluster)?;
+        self.gauges.take_stock(&self.cluster, &*self.store)?;
         self.watch()
+    }
+
+    /// Says how much was checked. If the run `is_long`, it fails unless each kind of housekeeping has had an effect,
+    /// because the checks would have had nothing to find.
+    fn summary(&self, is_long: bool) -> Result<String> {
+        // The copier sends the records of an aborted transaction again.
+        let observer = Observer::of_uncommitted(&self.cluster.nodes.bootstrap())?;
+        let copies = observer.read(OF_FRANZ_GO.name, |message| Claim::of(message))?;
+        let is_repeated = |pair: &&[Claim]| pair[0].number >= pair[1].number;
+        let aborts = copies.windows(2).filter(is_repeated).count();
+
+        let ledger = &self.load.journal.lock().ledger;
+        let records: usize = ledger
+            .histories()
+            .map(|history| history.records().len())
+            .sum();
+        let expired: usize = ledger.histories().map(History::expired_count).sum();
+        let compacted = ledger.compacted_count();
+        let summary = format!(
+            "checked {records} records and {} groups; {expired} records have expired, {compacted} were compacted away, \
+             and {} still has {aborts} aborted transactions",
+            ledger.group_count(),
+            OF_FRANZ_GO.name
+        );
+
+        let all_expire = ledger
+            .histories()
+            .all(|history| history.expired_count() > 0);
+        ensure!(
+            !is_long || all_expire && compacted > 0 && aborts > 0,
+            "housekeeping is missing: {summary}"
+        );
+
+        Ok(summary)
     }
 
     /// What `dohle status` finds wrong with the cluster or with the mirror.
     pub(crate) fn sickness(&self) -> Behind {
-        let status = self
-            .cluster
-            .tool("status")
-            .and_then(|_| mirror::tool(&self.mirror, "status"));
-        status.err().map(|error| format!("{error:#}"))
+        self.cluster.sickness().or_else(|| self.mirror.sickness())
+    }
+
+    /// Waits until `dohle status` finds nothing wrong.
+    pub(crate) fn wait_until_healthy(&mut self) -> Result<()> {
+        self.wait_until("a healthy cluster", |run| Ok(run.sickness()))
     }
 
     /// Says what the fault of this round does.
@@ -318,7 +352,7 @@ impl Run {
                 began.elapsed().as_secs()
             );
 
-            logs::append(
+            append(
                 &self.out,
                 "waiting",
                 &[format!("{:.0} s: {lag}", self.gauges.seconds())],
@@ -341,17 +375,16 @@ impl Run {
     /// Takes in what nodes and clients have said since the last call.
     fn watch(&mut self) -> Result<()> {
         self.read_logs()?;
-        self.clients.collect(&mut self.audit, &self.out)?;
+        self.load.collect()?;
 
-        for acknowledgement in self.writer.take()? {
-            self.audit
-                .acknowledge(acknowledgement.topic, acknowledgement.claim);
-            self.gauges
-                .latencies_ms
-                .push(acknowledgement.took.as_secs_f64() * 1000.0);
+        for passage in self.load.journal.take_passages() {
+            if passage.role == Role::Producer {
+                let latency_ms = passage.latency().as_secs_f64() * 1000.0;
+                self.gauges.latencies_ms.push(latency_ms);
+            }
         }
 
-        self.gauges.sample(&self.cluster, &self.mirror)
+        self.gauges.sample(&self.cluster, &self.mirror.nodes)
     }
 
     /// Fails if a node has logged an error or has exited, unless the fault explains that.
@@ -364,13 +397,13 @@ impl Run {
             .iter_mut()
             .map(|node| (Some(node.id), node));
 
-        for (id, node) in of_cluster.chain(self.mirror.iter_mut().map(|node| (None, node))) {
+        for (id, node) in of_cluster.chain(self.mirror.nodes.iter_mut().map(|node| (None, node))) {
             let name = id.map_or_else(|| "mirror".to_owned(), |id| format!("node-{id}"));
 
             // A node that was killed or shut down has no process.
             let has_exited = node.process().is_ok() && !node.is_running();
             let lines = node.take_log();
-            logs::append(&self.out, &name, &lines)?;
+            append(&self.out, &name, &lines)?;
 
             let errors = lines
                 .iter()

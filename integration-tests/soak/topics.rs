@@ -1,73 +1,51 @@
-//! The topics under load. The value of each record begins with a number, which rises within its partition.
+//! The topics under load.
 
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use dohle_integration_tests::observer::Observer;
-
-use crate::audit::Behind;
-use crate::clocks::JUMP_MAX;
-use crate::cluster::Cluster;
-use crate::now_ms;
+use dohle_integration_tests::harness::Behind;
+use dohle_integration_tests::harness::clocks::JUMP_MAX;
+use dohle_integration_tests::harness::cluster::Cluster;
+use dohle_integration_tests::harness::record::Moment;
+use dohle_integration_tests::harness::topic::{Cleanup, Topic};
 
 /// The usual number of partitions, of which each node leads one.
-pub(crate) const PARTITIONS: i32 = 4;
-
-/// A topic that retention shortens.
-pub(crate) struct Topic {
-    pub(crate) name: &'static str,
-    /// The topic that a client copies into this one, partition by partition, in transactions.
-    pub(crate) original: Option<&'static str>,
-    pub(crate) partitions: i32,
-    /// No reader may be further behind, so this is longer than a fault and the recovery from it.
-    pub(crate) retention: Duration,
-    pub(crate) is_tiered: bool,
-    pub(crate) is_mirrored: bool,
-}
-
-const USUAL: Topic = Topic {
-    name: "",
-    original: Some(PLAIN.name),
-    partitions: PARTITIONS,
-    retention: Duration::from_secs(120),
-    is_tiered: false,
-    is_mirrored: true,
-};
-
+const PARTITIONS: i32 = 4;
+/// No reader may be further behind, so this is longer than a fault and the recovery from it.
+const RETENTION: Duration = Duration::from_secs(120);
 /// Each record stays at least this long, even if the clock of its leader jumps ahead.
-pub(crate) const KEPT: Duration = USUAL
-    .retention
-    .saturating_sub(Duration::from_secs(JUMP_MAX));
+pub(crate) const KEPT: Duration = RETENTION.saturating_sub(Duration::from_secs(JUMP_MAX));
+
+/// Most records of such a topic are only in the bucket.
+pub(crate) const TIERING: &[(&str, &str)] = &[
+    ("remote.storage.enable", "true"),
+    ("local.retention.ms", "10000"),
+    ("segment.ms", "10000"),
+];
 
 /// Kafka's `VerifiableProducer` writes it. Kafka's copier is up to two rounds behind in it.
 pub(crate) const PLAIN: Topic = Topic {
-    name: "plain",
-    original: None,
-    partitions: PARTITIONS,
-    retention: Duration::from_secs(180),
-    is_tiered: false,
+    cleanup: Cleanup::Delete(Duration::from_secs(180)),
     is_mirrored: true,
+    ..Topic::new("plain", PARTITIONS)
 };
 /// librdkafka writes it.
 pub(crate) const TIERED: Topic = Topic {
-    name: "tiered",
-    original: None,
-    is_tiered: true,
-    ..USUAL
+    cleanup: Cleanup::Delete(RETENTION),
+    is_mirrored: true,
+    settings: TIERING,
+    ..Topic::new("tiered", PARTITIONS)
 };
 /// The output of Kafka's `TransactionalMessageCopier`.
 pub(crate) const OF_KAFKA: Topic = Topic {
     name: "copies-of-kafka",
-    is_tiered: true,
-    ..USUAL
+    original: Some(PLAIN.name),
+    ..TIERED
 };
 /// librdkafka writes it for the copier of franz-go, which knows only one partition.
 pub(crate) const SINGLE: Topic = Topic {
-    name: "single",
-    original: None,
-    partitions: 1,
-    is_mirrored: false,
-    ..USUAL
+    cleanup: Cleanup::Delete(RETENTION),
+    ..Topic::new("single", 1)
 };
 /// The output of that copier.
 pub(crate) const OF_FRANZ_GO: Topic = Topic {
@@ -77,53 +55,28 @@ pub(crate) const OF_FRANZ_GO: Topic = Topic {
 };
 /// The output of Kafka Streams.
 pub(crate) const OF_STREAMS: Topic = Topic {
-    name: "copies-of-streams",
-    is_mirrored: false,
-    ..USUAL
+    cleanup: Cleanup::Delete(RETENTION),
+    original: Some(PLAIN.name),
+    is_counted: true,
+    ..Topic::new("copies-of-streams", PARTITIONS)
+};
+/// librdkafka writes it. A node that is away misses some of its tombstones.
+pub(crate) const COMPACTED: Topic = Topic {
+    cleanup: Cleanup::Compact(Duration::from_secs(5)),
+    settings: &[("segment.ms", "3000")],
+    ..Topic::new("compacted", PARTITIONS)
 };
 
-/// All of them, with each original before its copies.
-pub(crate) const TOPICS: [Topic; 6] = [PLAIN, TIERED, SINGLE, OF_KAFKA, OF_FRANZ_GO, OF_STREAMS];
-
-/// The compacted topic, which librdkafka writes.
-pub(crate) const COMPACTED: &str = "compacted";
-/// How long its tombstones stay. A node that is away misses some.
-pub(crate) const DELETE_RETENTION: Duration = Duration::from_secs(5);
-
-/// Most records of such a topic are only in the bucket.
-pub(crate) const TIERING: [(&str, &str); 3] = [
-    ("remote.storage.enable", "true"),
-    ("local.retention.ms", "10000"),
-    ("segment.ms", "10000"),
+/// All of them.
+pub(crate) const TOPICS: [Topic; 7] = [
+    PLAIN,
+    TIERED,
+    SINGLE,
+    OF_KAFKA,
+    OF_FRANZ_GO,
+    OF_STREAMS,
+    COMPACTED,
 ];
-
-/// Creates all topics.
-pub(crate) fn create(observer: &Observer) -> Result<()> {
-    for topic in &TOPICS {
-        let retention = topic.retention.as_millis().to_string();
-        let mut settings = vec![("retention.ms", retention.as_str())];
-
-        // Kafka Streams passes on the time of its input, by which its output would expire early.
-        settings.extend(
-            topic
-                .original
-                .map(|_| ("message.timestamp.type", "LogAppendTime")),
-        );
-        if topic.is_tiered {
-            settings.extend(TIERING);
-        }
-
-        observer.create_topic(topic.name, topic.partitions, &settings)?;
-    }
-
-    let retention = DELETE_RETENTION.as_millis().to_string();
-    let settings = [
-        ("cleanup.policy", "compact"),
-        ("segment.ms", "3000"),
-        ("delete.retention.ms", &retention),
-    ];
-    observer.create_topic(COMPACTED, PARTITIONS, &settings)
-}
 
 /// A partition that still has records which should have expired, or that should have left the disks for the bucket.
 pub(crate) fn overdue(cluster: &Cluster) -> Result<Behind> {
@@ -131,6 +84,10 @@ pub(crate) fn overdue(cluster: &Cluster) -> Result<Behind> {
     const SEGMENT_SPAN_MAX: Duration = Duration::from_secs(20 + JUMP_MAX);
 
     for topic in &TOPICS {
+        let Cleanup::Delete(retention) = topic.cleanup else {
+            continue;
+        };
+
         let offsets = |time: &str| -> Result<Vec<i64>> {
             let lines = cluster.tool(&format!(
                 "kafka-get-offsets --topic {} --time {time}",
@@ -144,8 +101,8 @@ pub(crate) fn overdue(cluster: &Cluster) -> Result<Behind> {
                 .collect()
         };
 
-        let expired_ms =
-            now_ms() - i64::try_from((topic.retention + SEGMENT_SPAN_MAX).as_millis())?;
+        let expired_ms = Moment::now().timestamp_ms()
+            - i64::try_from((retention + SEGMENT_SPAN_MAX).as_millis())?;
 
         // The start is read last, because it may move meanwhile.
         let young = offsets(&expired_ms.to_string())?;
@@ -161,7 +118,7 @@ pub(crate) fn overdue(cluster: &Cluster) -> Result<Behind> {
             )));
         }
 
-        if topic.is_tiered
+        if topic.settings == TIERING
             && offsets("earliest-local")?
                 .iter()
                 .zip(&earliest)
