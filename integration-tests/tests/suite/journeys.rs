@@ -1,16 +1,14 @@
 //! Running clusters of Apache Kafka are replaced node by node, and restored, with the commands in `docs/migration.md`
 //! and under load.
 //!
-//! Each journey takes minutes, so `make test` ignores them. `make journeys` runs them, and prints the pauses of each
-//! step.
+//! Each journey is a plan for the harness. It takes minutes, so `make test` ignores them. `make journeys` runs them,
+//! and prints the pauses of each step.
 
 mod cluster;
-mod compacted;
 mod companions;
 mod copier;
 mod evidence;
 mod history;
-mod ledger;
 mod load;
 mod security;
 mod traveller;
@@ -25,7 +23,6 @@ use dohle_integration_tests::waiting::PATIENCE;
 use libtest_mimic::Trial;
 
 use self::cluster::{Cluster, Ending};
-pub(crate) use self::copier::retried;
 use self::security::{Entrance, secure};
 use crate::stage::{trial_with_brokers, with_tools};
 

@@ -12,11 +12,13 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use dohle_integration_tests::broker::binary;
 use dohle_integration_tests::checkout::package_folder;
+use dohle_integration_tests::harness::cluster::copy_folder;
+use dohle_integration_tests::harness::logs::is_error;
 use dohle_integration_tests::nodes::{CLUSTER_ID, Nodes, Program};
-use dohle_integration_tests::process::{Finished, Running, said};
+use dohle_integration_tests::process::{Finished, Running};
 use dohle_integration_tests::waiting::PATIENCE;
 
-use super::evidence::{errors_of_dohle, harm_to_kafka};
+use super::evidence::harm_to_kafka;
 use super::security::{ADMIN, Entrance};
 use crate::guides::page::{Step, is_shown_as, steps};
 
@@ -224,7 +226,11 @@ impl Cluster {
             let lines = if log.is_kafka {
                 harm_to_kafka(&log.lines)
             } else {
-                errors_of_dohle(&log.lines)
+                log.lines
+                    .iter()
+                    .filter(|line| is_error(line))
+                    .cloned()
+                    .collect()
             };
 
             lines
@@ -242,15 +248,7 @@ impl Cluster {
             .iter()
             .try_for_each(|log| fs::write(folder.join(&log.name), log.lines.join("\n") + "\n"))?;
 
-        said(
-            "cp",
-            &[
-                "-r",
-                &self.nodes.folder().display().to_string(),
-                &folder.join("nodes").display().to_string(),
-            ],
-        )?;
-
+        copy_folder(self.nodes.folder(), &folder.join("nodes"))?;
         Ok(folder)
     }
 

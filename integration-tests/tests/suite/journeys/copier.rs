@@ -2,15 +2,17 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
+use dohle_integration_tests::events::Record;
+use dohle_integration_tests::harness::journal::Journal;
+use dohle_integration_tests::harness::librdkafka::{Quiet, poll, retried, transact};
+use dohle_integration_tests::observer::record;
 use dohle_integration_tests::waiting::{PATIENCE, wait_for};
 use rdkafka::consumer::{BaseConsumer, Consumer};
-use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::producer::{BaseRecord, Producer, ThreadedProducer};
-use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
+use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 
-use super::ledger::{Entry, Ledger, PARTITIONS};
-use super::load::{Quiet, Shared, entry, poll};
+use super::load::{COPIES, NOTICES, ORDERS, PARTITIONS, Shared};
 
 /// Each has a transactional id and a group of its own, and a share of the partitions.
 pub(super) const COPIERS: usize = 2;
@@ -24,7 +26,7 @@ const COLLECTING: Duration = Duration::from_millis(200);
 
 struct Copier {
     index: usize,
-    ledger: Shared,
+    progress: Shared,
     producer: ThreadedProducer<Quiet>,
     consumer: BaseConsumer<Quiet>,
     /// The copier's partitions, with the offsets that its last committed transaction has stored.
@@ -32,7 +34,12 @@ struct Copier {
 }
 
 /// Runs one of the copiers until the load ends.
-pub(super) fn run(index: usize, settings: &mut ClientConfig, ledger: &Shared) -> Result<()> {
+pub(super) fn run(
+    index: usize,
+    settings: &mut ClientConfig,
+    journal: &Journal,
+    progress: Shared,
+) -> Result<()> {
     let name = format!("copier-{index}");
     let consumer: BaseConsumer<Quiet> = settings
         .clone()
@@ -58,7 +65,7 @@ pub(super) fn run(index: usize, settings: &mut ClientConfig, ledger: &Shared) ->
 
     let mut copier = Copier {
         index,
-        ledger: ledger.clone(),
+        progress,
         producer: settings.create_with_context(Quiet)?,
         consumer,
         committed: TopicPartitionList::new(),
@@ -66,7 +73,7 @@ pub(super) fn run(index: usize, settings: &mut ClientConfig, ledger: &Shared) ->
 
     for partition in (index..PARTITIONS).step_by(COPIERS) {
         copier.committed.add_partition_offset(
-            "orders",
+            ORDERS.name,
             i32::try_from(partition)?,
             Offset::Offset(0),
         )?;
@@ -76,17 +83,17 @@ pub(super) fn run(index: usize, settings: &mut ClientConfig, ledger: &Shared) ->
     retried(|| copier.producer.init_transactions(PATIENCE)).context("initialize")?;
 
     let mut transaction_count = 0;
-    while !Ledger::of(ledger).is_over {
+    while !journal.is_over() {
         let records = copier.collect()?;
-        while !records.is_empty() || Ledger::of(ledger).is_hurried {
+        while !records.is_empty() || copier.progress.lock().is_hurried {
             transaction_count += 1;
 
-            if copier.transact(&records, transaction_count % ABORT_PERIOD != 0)? {
+            if copier.copy(&records, transaction_count % ABORT_PERIOD != 0)? {
                 break;
             }
 
             copier.check_offsets().context("after an abort")?;
-            Ledger::of(ledger).abort_count += 1;
+            copier.progress.lock().abort_count += 1;
         }
     }
 
@@ -95,52 +102,47 @@ pub(super) fn run(index: usize, settings: &mut ClientConfig, ledger: &Shared) ->
 
 impl Copier {
     fn note(&self, activity: &'static str) {
-        Ledger::of(&self.ledger)
-            .activities
-            .insert(self.index, activity);
+        self.progress.lock().activities[self.index] = activity;
     }
 
-    /// The next records, with their partitions.
-    fn collect(&self) -> Result<Vec<(i32, Entry)>> {
+    /// The next records.
+    fn collect(&self) -> Result<Vec<Record>> {
         self.note("reads");
 
         let begun = Instant::now();
         let mut records = Vec::new();
-        while begun.elapsed() < COLLECTING && !Ledger::of(&self.ledger).is_hurried {
-            records.extend(
-                poll(&self.consumer)?.map(|message| (message.partition(), entry(&message))),
-            );
+        while begun.elapsed() < COLLECTING && !self.progress.lock().is_hurried {
+            records.extend(poll(&self.consumer, NOTICES)?.as_ref().map(record));
         }
 
         Ok(records)
     }
 
     /// Copies records in one transaction, and returns whether that is committed.
-    fn transact(&mut self, records: &[(i32, Entry)], is_wanted: bool) -> Result<bool> {
+    fn copy(&mut self, records: &[Record], is_wanted: bool) -> Result<bool> {
         let mut offsets = self.committed.clone();
-        for (partition, entry) in records {
-            offsets.set_partition_offset("orders", *partition, Offset::Offset(entry.offset + 1))?;
+        for record in records {
+            offsets.set_partition_offset(
+                ORDERS.name,
+                record.partition,
+                Offset::Offset(record.offset + 1),
+            )?;
         }
 
         let mut sent = offsets.clone();
-
-        if Ledger::of(&self.ledger).commit_counts[self.index].is_multiple_of(EXTRA_OFFSET_PERIOD) {
-            sent.add_partition_offset("copies", 0, Offset::Offset(0))?;
+        if self.progress.lock().commit_counts[self.index].is_multiple_of(EXTRA_OFFSET_PERIOD) {
+            sent.add_partition_offset(COPIES.name, 0, Offset::Offset(0))?;
         }
 
-        let group = self
-            .consumer
-            .group_metadata()
-            .context("the consumer has no group")?;
-        self.producer.begin_transaction().context("begin")?;
-
-        let attempt = || {
-            for (partition, entry) in records {
-                let record = BaseRecord::<(), str>::to("copies")
-                    .partition(*partition)
-                    .payload(&entry.value);
+        let group = self.consumer.group_metadata();
+        let group = group.context("the consumer has no group")?;
+        let send = || {
+            for record in records {
+                let copy = BaseRecord::<(), str>::to(COPIES.name)
+                    .partition(record.partition)
+                    .payload(&record.value);
                 // This fails only in a transaction that has failed, which the next call reports.
-                let _ = self.producer.send(record);
+                let _ = self.producer.send(copy);
             }
 
             self.note("sends offsets");
@@ -148,29 +150,18 @@ impl Copier {
                 self.producer
                     .send_offsets_to_transaction(&sent, &group, PATIENCE)
             })?;
-            self.note(if is_wanted { "commits" } else { "flushes" });
-
-            if is_wanted {
-                retried(|| self.producer.commit_transaction(PATIENCE))
-            } else {
-                self.producer.flush(PATIENCE)
-            }
+            self.note(if is_wanted { "commits" } else { "aborts" });
+            Ok(())
         };
 
-        match attempt() {
-            Ok(()) if is_wanted => {
-                self.committed = offsets;
-                Ledger::of(&self.ledger).commit_counts[self.index] += 1;
-                return Ok(true);
-            }
-            Ok(()) => {}
-            Err(KafkaError::Transaction(error)) if error.txn_requires_abort() => {}
-            Err(error) => bail!("a transaction has failed for good: {error}"),
+        let ended = transact(&self.producer, is_wanted, send);
+        let is_committed = ended.context("a transaction has failed for good")?;
+        if is_committed {
+            self.committed = offsets;
+            self.progress.lock().commit_counts[self.index] += 1;
         }
 
-        self.note("aborts");
-        retried(|| self.producer.abort_transaction(PATIENCE)).context("abort")?;
-        Ok(false)
+        Ok(is_committed)
     }
 
     /// The group must have the offsets of the last committed transaction, whichever broker coordinates it now.
@@ -199,17 +190,5 @@ impl Copier {
         );
 
         Ok(())
-    }
-}
-
-/// Repeats a call of the transactional producer if the library asks for that.
-pub(crate) fn retried(call: impl Fn() -> KafkaResult<()>) -> KafkaResult<()> {
-    let begun = Instant::now();
-    loop {
-        match call() {
-            Err(KafkaError::Transaction(error))
-                if error.is_retriable() && begun.elapsed() < 2 * PATIENCE => {}
-            result => return result,
-        }
     }
 }

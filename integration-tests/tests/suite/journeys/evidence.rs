@@ -5,8 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
+use dohle_integration_tests::harness::replicas;
 
-use super::compacted::{Record, live_records};
 use super::history::{LASTING_BYTES, OFFSETS, TRANSACTIONS};
 
 /// Warnings of Kafka that only a faulty peer causes.
@@ -88,14 +88,6 @@ fn is_truncation(text: &str) -> bool {
         .any(|name| has_mark(name) && name.ends_with("-stray"))
 }
 
-/// The lines of a log of Dohle that ask an operator to act.
-pub(super) fn errors_of_dohle(log: &[String]) -> Vec<String> {
-    log.iter()
-        .filter(|line| line.contains(" ERROR ") || line.contains("panicked"))
-        .cloned()
-        .collect()
-}
-
 /// For each replica of a compacted topic, the offset up to which its cleaner can work now: the start of its last
 /// segment.
 pub(super) fn cleanable_ends(log_directories: &[PathBuf]) -> Result<BTreeMap<PathBuf, i64>> {
@@ -143,35 +135,6 @@ fn is_compacted(replica: &Path) -> bool {
     topic.is_some_and(|(topic, _)| [OFFSETS, TRANSACTIONS].contains(&topic))
 }
 
-/// Returns the size of the values that the replicas agree on, in bytes.
-fn compare_compacted(replicas: &[PathBuf]) -> Result<usize> {
-    let first = content(&replicas[0])?;
-    let expected = live_records(&first).with_context(|| format!("{:?}", replicas[0]))?;
-    let offsets = |records: &[Record<'_>]| {
-        records
-            .iter()
-            .map(|record| record.offset)
-            .collect::<Vec<_>>()
-    };
-
-    for other in &replicas[1..] {
-        let bytes = content(other)?;
-        let found = live_records(&bytes).with_context(|| format!("{other:?}"))?;
-        ensure!(
-            found == expected,
-            "{other:?} has other records at {:?} than {:?}",
-            offsets(&found),
-            offsets(&expected)
-        );
-    }
-
-    Ok(expected
-        .iter()
-        .filter_map(|record| record.value)
-        .map(<[u8]>::len)
-        .sum())
-}
-
 /// Checks that all replicas of each partition have the same bytes, or the same live records if they are compacted.
 /// Returns the number of partitions.
 pub(super) fn compare_replicas(log_directories: &[PathBuf]) -> Result<usize> {
@@ -198,32 +161,12 @@ pub(super) fn compare_replicas(log_directories: &[PathBuf]) -> Result<usize> {
         );
 
         if is_compacted(&replicas[0]) {
-            live_bytes += compare_compacted(replicas)?;
-            continue;
-        }
-
-        let first = content(&replicas[0])?;
-        for other in &replicas[1..] {
-            let bytes = content(other)?;
-            let at = first
-                .iter()
-                .zip(&bytes)
-                .position(|(one, other)| one != other);
-            let sizes = (first.len(), bytes.len());
-
-            // Kafka Streams deletes the records that it has repartitioned, and each replica removes their segments in
-            // its own time.
-            let is_purged = name.to_string_lossy().contains("-repartition-");
-            let is_equal = if is_purged {
-                bytes.ends_with(&first) || first.ends_with(&bytes)
-            } else {
-                bytes == first
-            };
-            ensure!(
-                is_equal,
-                "{:?} and {other:?} have {sizes:?} bytes, and differ at {at:?}",
-                replicas[0]
-            );
+            live_bytes += replicas::compare_compacted(replicas)?;
+        } else if name.to_string_lossy().contains("-repartition-") {
+            // Kafka Streams deletes the records that it has repartitioned.
+            replicas::compare_ends(replicas)?;
+        } else {
+            replicas::compare(replicas)?;
         }
     }
 
@@ -233,14 +176,6 @@ pub(super) fn compare_replicas(log_directories: &[PathBuf]) -> Result<usize> {
     );
 
     Ok(partitions.len())
-}
-
-fn content(replica: &Path) -> Result<Vec<u8>> {
-    Ok(segments(replica)?
-        .iter()
-        .map(fs::read)
-        .collect::<Result<Vec<_>, _>>()?
-        .concat())
 }
 
 fn segments(replica: &Path) -> Result<Vec<PathBuf>> {

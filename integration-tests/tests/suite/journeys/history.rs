@@ -5,12 +5,12 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
+use dohle_integration_tests::harness::librdkafka::Quiet;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::{Offset, TopicPartitionList};
 use serde_json::json;
 
-use super::ledger::PARTITIONS;
-use super::load::Quiet;
+use super::load::PARTITIONS;
 use super::security::{ADMIN, Entrance};
 use super::{ask, side_by_side};
 

@@ -2,51 +2,86 @@
 //! [copiers](super::copier), a consumer group that reads the records and their copies, and an administrator who keeps
 //! changing a setting.
 
-use std::sync::{Arc, Mutex};
-use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use dohle_integration_tests::waiting::{PATIENCE, wait_for};
+use dohle_integration_tests::harness::groups::Delivery;
+use dohle_integration_tests::harness::journal::{Journal, Passage, Role};
+use dohle_integration_tests::harness::librdkafka::{Quiet, Reader, Writer};
+use dohle_integration_tests::harness::load::Load;
+use dohle_integration_tests::harness::topic::Topic;
+use dohle_integration_tests::waiting::PATIENCE;
+use rdkafka::ClientConfig;
 use rdkafka::admin::{AdminClient, AdminOptions, AlterConfig, ResourceSpecifier};
-use rdkafka::config::RDKafkaLogLevel;
-use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext, Rebalance};
-use rdkafka::error::{KafkaError, RDKafkaErrorCode};
-use rdkafka::message::{BorrowedMessage, DeliveryResult};
-use rdkafka::producer::{BaseRecord, ProducerContext, ThreadedProducer};
-use rdkafka::{ClientConfig, ClientContext, Message};
+use rdkafka::error::RDKafkaErrorCode;
 
 use super::ask;
 use super::copier::{self, COPIERS};
-use super::ledger::{Entry, Ledger, PARTITIONS, Pauses, counts};
 use super::security::Entrance;
 
-/// The time between two records.
-const RECORD_INTERVAL: Duration = Duration::from_millis(50);
+/// The number of partitions of both topics.
+pub(super) const PARTITIONS: usize = 4;
+pub(super) const ORDERS: Topic = Topic::new("orders", PARTITIONS as i32);
+pub(super) const COPIES: Topic = Topic {
+    name: "copies",
+    original: Some(ORDERS.name),
+    ..ORDERS
+};
+
+/// With these, the library only informs about a lost or slow connection, and tries again by itself.
+pub(super) const NOTICES: &[RDKafkaErrorCode] = &[
+    RDKafkaErrorCode::AllBrokersDown,
+    RDKafkaErrorCode::BrokerTransportFailure,
+    RDKafkaErrorCode::OperationTimedOut,
+    RDKafkaErrorCode::SSL,
+    RDKafkaErrorCode::TimedOutQueue,
+];
+
 /// The time between two changes of the setting, and so the least pause of the metadata that can be measured.
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 /// After this time, the administrator gives up on a broker and tries again.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-pub(super) const POLL: Duration = Duration::from_millis(100);
-/// Requests end in time after a broker's failure, and a record outlasts any step.
-const PRODUCER_SETTINGS: [(&str, &str); 2] = [
-    ("enable.idempotence", "true"),
-    ("message.timeout.ms", "240000"),
-];
 
-pub(super) type Shared = Arc<Mutex<Ledger>>;
-
-/// The clients. They end when this is dropped.
-pub(super) struct Load {
-    ledger: Shared,
-    entrance: Entrance,
-    threads: Vec<JoinHandle<()>>,
+/// What the copiers and the administrator share with the test.
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    /// Whether the copiers begin each transaction at once, with or without records.
+    pub(super) is_hurried: bool,
+    /// How many transactions each copier has committed.
+    pub(super) commit_counts: [usize; COPIERS],
+    pub(super) abort_count: usize,
+    /// What each copier is doing.
+    pub(super) activities: [&'static str; COPIERS],
+    last_metadata_change: Option<Instant>,
+    /// The longest time between two changes of the metadata that a client could see.
+    metadata_pause: Duration,
 }
 
-impl Load {
+/// All clones have the same progress.
+#[derive(Clone, Default)]
+pub(super) struct Shared(Arc<Mutex<Progress>>);
+
+impl Shared {
+    pub(super) fn lock(&self) -> MutexGuard<'_, Progress> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The clients. They end when this is dropped.
+pub(super) struct Clients {
+    load: Load,
+    progress: Shared,
+}
+
+impl Clients {
     /// Creates the topics and starts the clients. `protocol` is the `group.protocol` of the consumer group.
-    pub(super) fn start(entrance: &Entrance, protocol: &'static str) -> Result<Self> {
-        for (topic, partitions) in [("orders", PARTITIONS), ("copies", PARTITIONS), ("probe", 1)] {
+    pub(super) fn start(entrance: &Entrance, protocol: &str) -> Result<Self> {
+        for (topic, partitions) in [
+            (ORDERS.name, PARTITIONS),
+            (COPIES.name, PARTITIONS),
+            ("probe", 1),
+        ] {
             entrance.call(&format!(
                 "kafka-topics --create --topic {topic} --partitions {partitions}"
             ))?;
@@ -64,240 +99,123 @@ impl Load {
         // This keeps the brokers too busy to answer a new consumer in time, so it comes first.
         super::history::commit_former_offsets(entrance)?;
 
-        let mut load = Self {
-            ledger: Shared::default(),
-            entrance: entrance.clone(),
-            threads: Vec::new(),
+        let mut load = Load::new(entrance.client_settings());
+        let writer = Writer {
+            name: "producer",
+            topics: vec![ORDERS],
+            interval: Duration::from_millis(200),
+            value_bytes: 0,
         };
-        load.spawn("producer", produce);
+        // A record outlasts any step.
+        load.produce(writer, &[("message.timeout.ms", "240000")]);
 
-        load.spawn("consumer", move |settings, ledger| {
-            consume(settings.set("group.protocol", protocol), ledger)
-        });
-        load.spawn("administrator", probe);
-        (0..COPIERS).for_each(|index| {
-            load.spawn("copier", move |settings, ledger| {
-                copier::run(index, settings, ledger)
-            })
+        let reader = Reader {
+            group: "readers",
+            topics: vec![ORDERS, COPIES],
+            delivery: Delivery::ExactlyOnce,
+            notices: NOTICES,
+        };
+        let settings = [
+            ("group.protocol", protocol),
+            ("auto.commit.interval.ms", "1000"),
+            ("topic.metadata.refresh.interval.ms", "5000"),
+        ];
+        load.consume(reader, &settings);
+
+        let progress = Shared::default();
+        let shared = progress.clone();
+        load.spawn("administrator", &[], move |settings, journal| {
+            probe(settings, journal, &shared)
         });
 
-        Ok(load)
+        for index in 0..COPIERS {
+            let shared = progress.clone();
+            load.spawn("copier", &[], move |settings, journal| {
+                copier::run(index, settings, journal, shared)
+            });
+        }
+
+        Ok(Self { load, progress })
     }
 
-    fn spawn(
-        &mut self,
-        name: &'static str,
-        run: impl FnOnce(&mut ClientConfig, &Shared) -> Result<()> + Send + 'static,
-    ) {
-        let mut settings = self.entrance.client_settings();
-        let ledger = Arc::clone(&self.ledger);
-        self.threads.push(thread::spawn(move || {
-            if let Err(error) = run(&mut settings, &ledger) {
-                Ledger::of(&ledger)
-                    .failures
-                    .push(format!("{name}: {error:#}"));
-            }
-        }));
-    }
-
-    /// Waits until a new record of each partition is copied and read, a transaction is aborted, and the metadata has
-    /// changed.
-    pub(super) fn advance(&self) -> Result<()> {
+    /// Waits until the metadata has changed, a transaction is aborted, and a new record of each partition is stored,
+    /// copied and read.
+    pub(super) fn advance(&mut self) -> Result<()> {
         let begun = Instant::now();
-        let ledger = Ledger::of(&self.ledger);
-        let before = counts(&ledger.acknowledged);
-        let aborts = ledger.abort_count;
-        drop(ledger);
-        self.wait_until("a change of the metadata", |ledger| {
-            ledger.last_metadata_change > Some(begun)
+        let before = self.load.journal.lock().ledger.acknowledged();
+        let aborts = self.progress.lock().abort_count;
+
+        self.wait_until("a change of the metadata", |progress| {
+            progress.last_metadata_change > Some(begun)
+        })?;
+        self.wait_until("an abort", |progress| progress.abort_count > aborts)?;
+        self.load.wait_until("new records", PATIENCE, |reports| {
+            reports.ledger.unserved_since(&[ORDERS], &before)
         })?;
 
-        self.wait_until("new records in all partitions", |ledger| {
-            let has_grown = |entries| {
-                counts(entries)
-                    .iter()
-                    .zip(before)
-                    .all(|(now, before)| *now > before)
-            };
-
-            has_grown(&ledger.orders) && has_grown(&ledger.copies) && ledger.abort_count > aborts
-        })
+        self.audit()
     }
 
     /// Causes a fault while all copiers commit without a pause.
-    pub(super) fn during_commits(&self, fault: impl FnOnce() -> Result<()>) -> Result<()> {
-        Ledger::of(&self.ledger).is_hurried = true;
+    pub(super) fn during_commits(&mut self, fault: impl FnOnce() -> Result<()>) -> Result<()> {
+        self.progress.lock().is_hurried = true;
 
-        let before = Ledger::of(&self.ledger).commit_counts;
-        self.wait_until("commits of all copiers", |ledger| {
-            ledger
-                .commit_counts
-                .iter()
-                .zip(before)
-                .all(|(now, before)| *now > before + 1)
+        let before = self.progress.lock().commit_counts;
+        self.wait_until("commits of all copiers", |progress| {
+            let mut counts = progress.commit_counts.iter().zip(before);
+            counts.all(|(now, before)| *now > before + 1)
         })?;
 
         let result = fault();
-        Ledger::of(&self.ledger).is_hurried = false;
+        self.progress.lock().is_hurried = false;
         result
     }
 
-    /// The longest pauses since the last call.
-    pub(super) fn take_pauses(&self) -> Pauses {
-        std::mem::take(&mut Ledger::of(&self.ledger).pauses)
+    /// The longest waits since the last call: for an acknowledgement, and for a change of the metadata.
+    pub(super) fn take_pauses(&self) -> (Duration, Duration) {
+        let mut passages = self.load.journal.take_passages();
+        passages.retain(|passage| passage.role == Role::Producer);
+
+        let records = passages.iter().map(Passage::latency).max();
+        let metadata = std::mem::take(&mut self.progress.lock().metadata_pause);
+        (records.unwrap_or_default(), metadata)
     }
 
     /// Ends the clients, checks what they have read, and returns a summary.
     pub(super) fn finish(mut self) -> Result<String> {
-        Ledger::of(&self.ledger).is_producer_stopped = true;
-        self.wait_until("the last records", |ledger| {
-            let lists = [&ledger.acknowledged, &ledger.orders, &ledger.copies];
-            lists
-                .into_iter()
-                .all(|entries| counts(entries).iter().sum::<usize>() >= ledger.sent_count)
-        })?;
+        self.load.rest()?;
+        self.audit()?;
+        self.load.end()?;
 
-        self.end();
-        let ledger = Ledger::of(&self.ledger);
-        ledger.check_clients()?;
-        ledger.check_exactly_once()?;
+        let mut reports = self.load.journal.lock();
+        reports.ledger.check_nothing_else(&ORDERS)?;
+        reports.ledger.check_nothing_else(&COPIES)?;
+        reports.ledger.check_consecutive(&ORDERS)?;
 
-        let records = ledger.sent_count;
-        let aborts = ledger.abort_count;
-        let revocations = ledger.revocation_count;
+        let histories = reports.ledger.histories();
+        let records: usize = histories.map(|history| history.records().len()).sum();
         Ok(format!(
-            "{records} records, {aborts} aborted transactions, {revocations} rebalances"
+            "{records} records and copies, {} aborted transactions, {} rebalances",
+            self.progress.lock().abort_count,
+            reports.revocation_count
         ))
     }
 
-    fn wait_until(&self, what: &str, holds: impl Fn(&Ledger) -> bool) -> Result<()> {
-        let waited = wait_for(what, PATIENCE, || {
-            let ledger = Ledger::of(&self.ledger);
-            ledger
-                .check_clients()
-                .map(|()| holds(&ledger).then_some(()))
-                .transpose()
-        });
-
-        waited.with_context(|| Ledger::of(&self.ledger).progress())?
+    fn audit(&mut self) -> Result<()> {
+        let audited = self.load.audit(&[ORDERS, COPIES], PATIENCE);
+        audited.with_context(|| format!("{:?}", *self.progress.lock()))
     }
 
-    fn end(&mut self) {
-        let mut ledger = Ledger::of(&self.ledger);
-        ledger.is_producer_stopped = true;
-        ledger.is_over = true;
-        drop(ledger);
-
-        for thread in self.threads.drain(..) {
-            if thread.join().is_err() {
-                Ledger::of(&self.ledger)
-                    .failures
-                    .push("a client has panicked".to_owned());
-            }
-        }
-    }
-}
-
-impl Drop for Load {
-    /// Does not wait for the clients: after a failure, they may wait for a cluster that is gone.
-    fn drop(&mut self) {
-        let mut ledger = Ledger::of(&self.ledger);
-        ledger.is_producer_stopped = true;
-        ledger.is_over = true;
-    }
-}
-
-fn produce(settings: &mut ClientConfig, ledger: &Shared) -> Result<()> {
-    settings.extend(PRODUCER_SETTINGS.map(|(name, value)| (name.to_owned(), value.to_owned())));
-
-    let producer: ThreadedProducer<Reporter> =
-        settings.create_with_context(Reporter(Arc::clone(ledger)))?;
-    while !Ledger::of(ledger).is_over {
-        let mut state = Ledger::of(ledger);
-        if !state.is_producer_stopped {
-            let value = state.sent_count.to_string();
-            let partition = i32::try_from(state.sent_count % PARTITIONS)?;
-            let record =
-                BaseRecord::<(), str, _>::with_opaque_to("orders", Box::new(Instant::now()));
-            producer
-                .send(record.partition(partition).payload(&value))
-                .map_err(|(error, _)| error)?;
-            state.sent_count += 1;
-        }
-
-        drop(state);
-        thread::sleep(RECORD_INTERVAL);
-    }
-
-    Ok(())
-}
-
-fn consume(settings: &mut ClientConfig, ledger: &Shared) -> Result<()> {
-    settings
-        .set("group.id", "readers")
-        .set("auto.offset.reset", "earliest")
-        .set("auto.commit.interval.ms", "1000");
-    settings.set("topic.metadata.refresh.interval.ms", "5000");
-
-    let consumer: BaseConsumer<Reporter> =
-        settings.create_with_context(Reporter(Arc::clone(ledger)))?;
-    consumer.subscribe(&["orders", "copies"])?;
-
-    while !Ledger::of(ledger).is_over {
-        let Some(message) = poll(&consumer)? else {
-            continue;
-        };
-
-        let state = &mut *Ledger::of(ledger);
-        let read = if message.topic() == "orders" {
-            &mut state.orders
-        } else {
-            &mut state.copies
-        };
-        read[usize::try_from(message.partition())?].push(entry(&message));
-    }
-
-    Ok(())
-}
-
-/// The next record, if one arrives soon.
-pub(super) fn poll<C: ConsumerContext>(
-    consumer: &BaseConsumer<C>,
-) -> Result<Option<BorrowedMessage<'_>>> {
-    use RDKafkaErrorCode::{
-        AllBrokersDown, BrokerTransportFailure, OperationTimedOut, SSL, TimedOutQueue,
-    };
-
-    // The library only informs about a lost or slow connection, and tries again by itself.
-    let notices = [
-        AllBrokersDown,
-        BrokerTransportFailure,
-        OperationTimedOut,
-        SSL,
-        TimedOutQueue,
-    ];
-
-    match consumer.poll(POLL).transpose() {
-        Err(error)
-            if error
-                .rdkafka_error_code()
-                .is_some_and(|code| notices.contains(&code)) =>
-        {
-            Ok(None)
-        }
-        polled => Ok(polled?),
-    }
-}
-
-pub(super) fn entry(message: &impl Message) -> Entry {
-    Entry {
-        offset: message.offset(),
-        value: String::from_utf8_lossy(message.payload().unwrap_or_default()).into(),
+    fn wait_until(&mut self, what: &str, holds: impl Fn(&Progress) -> bool) -> Result<()> {
+        self.load.wait_until(what, PATIENCE, |_| {
+            let progress = self.progress.lock();
+            (!holds(&progress)).then(|| format!("{:?}", *progress))
+        })
     }
 }
 
 /// Raises a setting again and again, and notes when a broker shows a new value.
-fn probe(settings: &mut ClientConfig, ledger: &Shared) -> Result<()> {
+fn probe(settings: &ClientConfig, journal: &Journal, progress: &Shared) -> Result<()> {
     const SETTING: &str = "retention.bytes";
     const TOPIC: ResourceSpecifier<'_> = ResourceSpecifier::Topic("probe");
 
@@ -305,13 +223,13 @@ fn probe(settings: &mut ClientConfig, ledger: &Shared) -> Result<()> {
     let admin: AdminClient<Quiet> = settings.create_with_context(Quiet)?;
     let options = AdminOptions::new().request_timeout(Some(PROBE_TIMEOUT));
     let mut highest = 0;
-    for next in (1..i64::MAX).take_while(|_| !Ledger::of(ledger).is_over) {
+    for next in (1..i64::MAX).take_while(|_| !journal.is_over()) {
         let value = next.to_string();
         // The library does not tell whether the change was made, so only the description counts.
         let _ = runtime.block_on(
             admin.alter_configs([&AlterConfig::new(TOPIC).set(SETTING, &value)], &options),
         );
-        thread::sleep(PROBE_INTERVAL);
+        std::thread::sleep(PROBE_INTERVAL);
 
         let described = runtime
             .block_on(admin.describe_configs([&TOPIC], &options))
@@ -324,73 +242,12 @@ fn probe(settings: &mut ClientConfig, ledger: &Shared) -> Result<()> {
             ensure!(shown <= next, "{SETTING} is {shown}, which nobody has set");
 
             highest = shown;
-            let mut ledger = Ledger::of(ledger);
-            let pause = ledger
-                .last_metadata_change
-                .replace(Instant::now())
-                .map(|last| last.elapsed());
-            ledger.pauses.metadata = ledger.pauses.metadata.max(pause.unwrap_or_default());
+            let mut progress = progress.lock();
+            if let Some(last) = progress.last_metadata_change.replace(Instant::now()) {
+                progress.metadata_pause = progress.metadata_pause.max(last.elapsed());
+            }
         }
     }
 
     Ok(())
-}
-
-/// The context of a client that logs only what `DOHLE_LIBRDKAFKA_DEBUG` asks for. Brokers are stopped on purpose, and
-/// calls return the errors that matter.
-pub(super) struct Quiet;
-
-impl ClientContext for Quiet {
-    fn error(&self, _: KafkaError, _: &str) {}
-
-    #[expect(
-        clippy::print_stderr,
-        reason = "the person who runs the test has asked for it"
-    )]
-    fn log(&self, level: RDKafkaLogLevel, _: &str, line: &str) {
-        if matches!(level, RDKafkaLogLevel::Debug) {
-            eprintln!(
-                "{:.3} {line}",
-                UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64()
-            );
-        }
-    }
-}
-
-impl ConsumerContext for Quiet {}
-
-impl ProducerContext for Quiet {
-    type DeliveryOpaque = ();
-
-    fn delivery(&self, _: &DeliveryResult<'_>, (): ()) {}
-}
-
-/// Writes acknowledgements and rebalances into the ledger.
-struct Reporter(Shared);
-
-impl ClientContext for Reporter {
-    fn error(&self, _: KafkaError, _: &str) {}
-    fn log(&self, _: RDKafkaLogLevel, _: &str, _: &str) {}
-}
-
-impl ConsumerContext for Reporter {
-    fn pre_rebalance(&self, _: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
-        let mut ledger = Ledger::of(&self.0);
-        ledger.revocation_count +=
-            usize::from(matches!(rebalance, Rebalance::Revoke(_)) && !ledger.is_over);
-    }
-}
-
-impl ProducerContext for Reporter {
-    /// When the record was sent.
-    type DeliveryOpaque = Box<Instant>;
-
-    fn delivery(&self, result: &DeliveryResult<'_>, sent: Box<Instant>) {
-        let mut ledger = Ledger::of(&self.0);
-        ledger.pauses.records = ledger.pauses.records.max(sent.elapsed());
-        match result {
-            Ok(message) => ledger.acknowledged[message.partition() as usize].push(entry(message)),
-            Err((error, _)) => ledger.failures.push(format!("producer: {error}")),
-        }
-    }
 }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 use dohle_integration_tests::certificates::Certificates;
+use dohle_integration_tests::harness::cluster::with_options;
 use dohle_integration_tests::nodes::{Builder, Nodes};
 use dohle_integration_tests::process::Finished;
 use dohle_integration_tests::waiting::PATIENCE;
@@ -117,12 +118,7 @@ impl Entrance {
 
     /// Runs one of Dohle's tools as this user. `line` has its name and its options, without the address.
     pub(super) fn run_as(&self, user: &str, line: &str) -> Result<Finished> {
-        // Only these tools want the address before their subcommands.
-        let (tool, options) = line
-            .split_once(' ')
-            .filter(|(tool, _)| ["kafka-features", "kafka-transactions"].contains(tool))
-            .unwrap_or((line, ""));
-        start(&format!("{tool} {} {options}", self.options(user)))?.finish(2 * PATIENCE)
+        start(&with_options(line, &self.options(user)))?.finish(2 * PATIENCE)
     }
 
     /// Runs a tool that must succeed as the super user, and returns its output.

@@ -12,7 +12,7 @@ use super::cluster::{BROKER, Block, CONTROLLER, Cluster, Ending, WHOLE};
 use super::companions::Companions;
 use super::evidence::{check_cleaned, cleanable_ends, compare_replicas};
 use super::history::{self, OFFSETS, TRANSACTIONS, field};
-use super::load::Load;
+use super::load::Clients;
 use super::security::ADMIN;
 use super::{Goal, NEW_BROKER, Plan, ask};
 
@@ -32,7 +32,7 @@ const RETURN_COMBINED: Block = ("Going back node by node", 3);
 pub(super) struct Traveller<'a> {
     plan: &'a Plan,
     cluster: &'a mut Cluster,
-    load: Load,
+    clients: Clients,
     companions: Companions,
     /// Each step creates a topic, which no later one may lose.
     step_count: usize,
@@ -57,7 +57,7 @@ pub(super) fn travel(plan: &Plan, cluster: &mut Cluster, report: &mut String) ->
 
     wait_for_brokers(cluster)?;
 
-    let load = Load::start(
+    let clients = Clients::start(
         &cluster.entrance,
         if plan.release == "3.9" {
             "classic"
@@ -70,7 +70,7 @@ pub(super) fn travel(plan: &Plan, cluster: &mut Cluster, report: &mut String) ->
     let mut traveller = Traveller {
         plan,
         cluster,
-        load,
+        clients,
         companions,
         step_count: 0,
         report,
@@ -105,7 +105,7 @@ impl Traveller<'_> {
             let orders: [fn(&mut [i32]); 2] = [|it| it.rotate_left(1), |it| it.rotate_right(1)];
             for reorder in orders {
                 for topic in [OFFSETS, TRANSACTIONS] {
-                    this.load.during_commits(|| {
+                    this.clients.during_commits(|| {
                         history::move_leaders(entrance, folder, topic, reorder)
                     })?;
                 }
@@ -124,7 +124,7 @@ impl Traveller<'_> {
         };
 
         self.step(&format!("kill broker {id} during commits"), |this| {
-            this.load
+            this.clients
                 .during_commits(|| this.cluster.restart(id, file, Ending::Kill))
         })
     }
@@ -285,7 +285,7 @@ impl Traveller<'_> {
                 .try_for_each(|file| self.cluster.end(id, file, self.plan.ending))
         };
         if self.plan.ending == Ending::Kill {
-            self.load.during_commits(end)
+            self.clients.during_commits(end)
         } else {
             end()
         }?;
@@ -344,9 +344,9 @@ impl Traveller<'_> {
             format!("{status}\nin the step: {title}")
         })?;
 
-        let pauses = self.load.take_pauses();
+        let (records, metadata) = self.clients.take_pauses();
         let [whole, records, metadata] =
-            [begun.elapsed(), pauses.records, pauses.metadata].map(|it| it.as_secs_f32());
+            [begun.elapsed(), records, metadata].map(|it| it.as_secs_f32());
         Ok(writeln!(
             self.report,
             "  {title:<50} {whole:5.1} s, records {records:5.2} s, metadata {metadata:5.2} s"
@@ -386,7 +386,7 @@ impl Traveller<'_> {
             Ok(())
         })?;
 
-        self.load.advance()?;
+        self.clients.advance()?;
         self.companions.advance()
     }
 
@@ -404,7 +404,7 @@ impl Traveller<'_> {
         let ends = ask("closed segments", || cleanable_ends(&directories))?;
         ask("the cleaners", || check_cleaned(&ends))?;
 
-        let summary = self.load.finish()?;
+        let summary = self.clients.finish()?;
         ask("the end of all transactions", || {
             check_transactions(self.cluster)
         })?;

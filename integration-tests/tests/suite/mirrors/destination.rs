@@ -1,44 +1,39 @@
 //! A cluster with one mirror, and the calls of `dohle mirror`.
 
 use anyhow::{Context, Result, ensure};
-use dohle_integration_tests::nodes::{Builder, Nodes};
+use dohle_integration_tests::harness::cluster::{Cluster, Equipment, MIRROR_CLUSTER_ID};
+use dohle_integration_tests::nodes::Builder;
 use dohle_integration_tests::observer::Observer;
 use dohle_integration_tests::process::Finished;
 use dohle_integration_tests::waiting::PATIENCE;
 use serde_json::Value;
 
-use super::eventually;
 use crate::tool_cluster::start;
 
-/// A mirror refuses a source with its own cluster's id.
-const CLUSTER_ID: &str = "ZGVzdGluYXRpb24tMDAwMQ";
 const SETTINGS: &str = "group.initial.rebalance.delay.ms=0
 offsets.topic.num.partitions=2
 transaction.state.log.num.partitions=2";
 
 pub(super) struct Destination {
     pub(super) observer: Observer,
-    pub(super) nodes: Nodes,
+    pub(super) cluster: Cluster,
 }
 
 impl Destination {
     pub(super) fn start(builder: Builder) -> Result<Self> {
-        let nodes = builder.cluster_id(CLUSTER_ID).settings(SETTINGS).start()?;
-        let observer = Observer::new(&nodes.bootstrap())?;
-        eventually(
-            "all brokers",
-            nodes.iter().filter(|node| node.is_broker()).count(),
-            || observer.brokers(),
-        )?;
-
-        Ok(Self { observer, nodes })
+        let builder = builder.cluster_id(MIRROR_CLUSTER_ID).settings(SETTINGS);
+        let cluster = Cluster::start(builder, Equipment::default())?;
+        Ok(Self {
+            observer: cluster.observer()?,
+            cluster,
+        })
     }
 
     /// Runs a verb of `dohle mirror` with its options.
     pub(super) fn try_mirror(&self, line: &str) -> Result<Finished> {
         start(&format!(
             "mirror {line} --mirror old --bootstrap-server {}",
-            self.nodes.bootstrap()
+            self.cluster.nodes.bootstrap()
         ))?
         .finish(5 * PATIENCE)
     }
@@ -75,6 +70,6 @@ impl Destination {
             self.try_mirror("describe")
                 .map_or_else(|error| error.to_string(), |it| it.text())
         };
-        result.with_context(|| format!("{}\n{}", self.nodes.last_words(), state()))
+        result.with_context(|| format!("{}\n{}", self.cluster.nodes.last_words(), state()))
     }
 }

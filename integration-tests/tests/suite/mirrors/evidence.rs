@@ -1,9 +1,10 @@
 //! Compares a mirror with its source, without any code of Dohle.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
 use dohle_integration_tests::events::Payload;
+use dohle_integration_tests::harness::compacted::latest;
 use dohle_integration_tests::log_file::{Batch, raw_batches};
 use dohle_integration_tests::nodes::Node;
 use dohle_integration_tests::observer::Observer;
@@ -33,7 +34,7 @@ pub(super) fn compare_files(source: &Source<'_>, destination: &Destination) -> R
             Ok(all)
         };
 
-        let original = stored(&source.nodes[1])?;
+        let original = stored(&source.cluster.nodes[1])?;
         let codecs: BTreeSet<&str> = original.iter().map(|(batch, _)| batch.codec).collect();
         let epochs: BTreeSet<i32> = original
             .iter()
@@ -44,7 +45,7 @@ pub(super) fn compare_files(source: &Source<'_>, destination: &Destination) -> R
             "the source has only {codecs:?} in {epochs:?}"
         );
 
-        for node in destination.nodes.iter() {
+        for node in destination.cluster.nodes.iter() {
             let what = format!("the batches of orders-{partition} on node {}", node.id);
             eventually(&what, original.len() + 1, || Ok(stored(node)?.len()))?;
             same(&what, &original, &stored(node)?[..original.len()])?;
@@ -56,26 +57,8 @@ pub(super) fn compare_files(source: &Source<'_>, destination: &Destination) -> R
 
 /// The last committed record of each key of `prices`, which does not depend on how far a side has compacted.
 pub(super) fn latest_prices(observer: &Observer) -> Result<Vec<Payload>> {
-    let by_key: BTreeMap<_, _> = observer
-        .payloads("prices")?
-        .into_iter()
-        .map(|it| (it.key.clone(), it))
-        .collect();
-
-    Ok(by_key
-        .into_values()
-        .filter(|record| record.value.is_some())
-        .collect())
-}
-
-/// The values of the committed transactions in `orders`, in sorted order.
-pub(super) fn committed_values(observer: &Observer) -> Result<Vec<String>> {
-    let values = observer
-        .records("orders")?
-        .into_iter()
-        .map(|record| record.value);
-    let mut values: Vec<String> = values.filter(|value| !value.starts_with("early")).collect();
-    values.sort();
-
-    Ok(values)
+    let records = observer.payloads("prices")?.into_iter();
+    let entries =
+        records.map(|record| (record.key.clone(), record.value.is_some().then_some(record)));
+    Ok(latest(entries).into_values().collect())
 }

@@ -1,163 +1,144 @@
 //! Transactional producers, one for each codec, that write to `orders` and to the compacted topic `prices`.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::thread::{self, JoinHandle};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail};
-use dohle_integration_tests::waiting::{PATIENCE, wait_for};
-use rdkafka::ClientConfig;
-use rdkafka::error::KafkaError;
-use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ThreadedProducer};
+use anyhow::{Context, Result};
+use dohle_integration_tests::harness::journal::Journal;
+use dohle_integration_tests::harness::librdkafka::{Quiet, retried, transact};
+use dohle_integration_tests::harness::load::Load;
+use dohle_integration_tests::harness::record::{Claim, Moment, value};
+use dohle_integration_tests::harness::topic::Topic;
+use dohle_integration_tests::observer::reaching;
+use dohle_integration_tests::waiting::PATIENCE;
+use rdkafka::error::{KafkaError, KafkaResult};
+use rdkafka::producer::{BaseRecord, Producer, ThreadedProducer};
 
-use crate::journeys::retried;
-
+pub(super) const ORDERS: Topic = Topic::new("orders", 3);
 pub(super) const CODECS: [&str; 5] = ["gzip", "lz4", "none", "snappy", "zstd"];
 /// One in this number of transactions is aborted on purpose.
-const ABORT_PERIOD: usize = 3;
+const ABORT_PERIOD: u64 = 3;
+/// The number of records that a transaction has in each partition of `orders`.
+const BATCH: u64 = 3;
+/// librdkafka compresses only what becomes smaller, so the values have a filling.
+const VALUE_BYTES: usize = 100;
 /// How long a transaction stays open, so that those of the producers overlap.
 const OPEN_TIME: Duration = Duration::from_millis(300);
 
-#[derive(Default)]
-struct Progress {
-    is_over: AtomicBool,
-    transaction_counts: [AtomicUsize; CODECS.len()],
-}
-
 /// The producers. They end when this is dropped.
-pub(super) struct Load {
-    progress: Arc<Progress>,
-    threads: Vec<JoinHandle<Result<Vec<String>>>>,
+pub(super) struct Producers {
+    pub(super) load: Load,
+    transaction_counts: Vec<Arc<AtomicU64>>,
 }
 
-impl Load {
-    /// Starts producers whose values begin with `label`. Each load has the same transactional ids.
-    pub(super) fn start(bootstrap: &str, label: &'static str) -> Self {
-        let progress = Arc::<Progress>::default();
-        let spawn = |index| {
-            let bootstrap = bootstrap.to_owned();
-            let progress = Arc::clone(&progress);
-            thread::spawn(move || produce(&bootstrap, label, index, &progress))
-        };
+impl Producers {
+    /// Starts producers whose names begin with `label`. Each load has the same transactional ids.
+    pub(super) fn start(bootstrap: &str, label: &str) -> Self {
+        let mut load = Load::new(reaching(bootstrap));
+        let mut transaction_counts = Vec::new();
+        for codec in CODECS {
+            let count = Arc::<AtomicU64>::default();
+            transaction_counts.push(Arc::clone(&count));
+
+            let name = format!("{label}-{codec}");
+            let settings = [
+                ("reconnect.backoff.max.ms", "500"),
+                ("compression.type", codec),
+                ("transactional.id", codec),
+                ("transaction.timeout.ms", "240000"),
+            ];
+            load.spawn(codec, &settings, move |settings, journal| {
+                let producer = settings.create_with_context(Quiet)?;
+                produce(&producer, &name, codec, &count, journal)
+            });
+        }
 
         Self {
-            threads: (0..CODECS.len()).map(spawn).collect(),
-            progress,
+            load,
+            transaction_counts,
         }
     }
 
     /// Waits until each producer has committed and aborted further transactions.
     pub(super) fn advance(&mut self) -> Result<()> {
-        let counts = || {
-            self.progress
-                .transaction_counts
-                .each_ref()
-                .map(|count| count.load(Ordering::Relaxed))
+        let counts = || -> Vec<u64> {
+            let counts = self.transaction_counts.iter();
+            counts.map(|count| count.load(Ordering::Relaxed)).collect()
         };
 
         let before = counts();
-        let has_failed = || self.threads.iter().any(JoinHandle::is_finished);
-        wait_for("further transactions", 2 * PATIENCE, || {
-            let has_advanced = counts()
-                .iter()
-                .zip(before)
-                .all(|(now, before)| *now >= before + ABORT_PERIOD);
-            (has_advanced || has_failed()).then_some(())
-        })?;
-
-        if has_failed() {
-            self.finish().map(drop)
-        } else {
-            Ok(())
-        }
-    }
-
-    /// Ends the producers, and returns the values that they have committed to `orders`.
-    pub(super) fn finish(&mut self) -> Result<Vec<String>> {
-        self.progress.is_over.store(true, Ordering::Relaxed);
-
-        let values = self.threads.drain(..).map(|thread| {
-            thread
-                .join()
-                .map_err(|_| anyhow!("a producer has panicked"))?
-        });
-        Ok(values.collect::<Result<Vec<_>>>()?.concat())
+        self.load
+            .wait_until("further transactions", 2 * PATIENCE, |_| {
+                let now = counts();
+                let is_behind = now
+                    .iter()
+                    .zip(&before)
+                    .any(|(now, before)| *now < before + ABORT_PERIOD);
+                is_behind.then(|| format!("there are {now:?}, after {before:?}"))
+            })
     }
 }
 
-impl Drop for Load {
-    fn drop(&mut self) {
-        self.progress.is_over.store(true, Ordering::Relaxed);
-    }
-}
-
-fn produce(bootstrap: &str, label: &str, index: usize, progress: &Progress) -> Result<Vec<String>> {
-    let codec = CODECS[index];
-    let count = &progress.transaction_counts[index];
-    let mut settings = ClientConfig::new();
-    settings
-        .set("bootstrap.servers", bootstrap)
-        .set("reconnect.backoff.max.ms", "500")
-        .set("compression.type", codec);
-
-    settings
-        .set("transactional.id", codec)
-        .set("transaction.timeout.ms", "240000");
-
-    let producer: ThreadedProducer<DefaultProducerContext> = settings.create()?;
+fn produce(
+    producer: &ThreadedProducer<Quiet>,
+    name: &str,
+    codec: &str,
+    count: &AtomicU64,
+    journal: &Journal,
+) -> Result<()> {
     retried(|| producer.init_transactions(PATIENCE)).context("initialize")?;
 
-    let mut committed = Vec::new();
-    while !progress.is_over.load(Ordering::Relaxed) {
+    while !journal.is_over() {
         let number = count.load(Ordering::Relaxed);
-        // librdkafka compresses only what becomes smaller.
-        let values: Vec<String> = (0..9)
-            .map(|part| format!("{label}-{codec}-{number}-{part:060}"))
+        let values =
+            (number * BATCH..(number + 1) * BATCH).map(|number| value(number, name, VALUE_BYTES));
+        let orders: Vec<(i32, String)> = values
+            .flat_map(|value| {
+                (0..ORDERS.partitions).map(move |partition| (partition, value.clone()))
+            })
             .collect();
-        producer.begin_transaction().context("begin")?;
 
-        for (partition, value) in (0..3).cycle().zip(&values) {
-            // This fails only in a transaction that has failed, which its commit reports.
-            let _ = producer.send(
-                BaseRecord::<(), str>::to("orders")
-                    .partition(partition)
-                    .payload(value),
-            );
-        }
+        let send = || -> KafkaResult<()> {
+            // A send fails only in a transaction that has failed, which its commit reports.
+            for (partition, value) in &orders {
+                let record = BaseRecord::<(), str>::to(ORDERS.name).partition(*partition);
+                let _ = producer.send(record.payload(value));
+            }
 
-        // Compaction leaves a part of this batch, and the tombstone removes a key of an earlier one.
-        for (key, value) in [
-            (0, Some(label)),
-            (number + 1, Some(label)),
-            (number / 2, None),
-        ] {
-            let key = format!("{codec}-{key}");
-            let _ = producer.send(BaseRecord {
-                payload: value,
-                ..BaseRecord::<str, str>::to("prices").key(&key)
-            });
-        }
+            // Compaction leaves a part of this batch, and the tombstone removes a key of an earlier one.
+            for (key, payload) in [
+                (0, Some(name)),
+                (number + 1, Some(name)),
+                (number / 2, None),
+            ] {
+                let key = format!("{codec}-{key}");
+                let record = BaseRecord::<str, str>::to("prices").key(&key);
+                let _ = producer.send(BaseRecord { payload, ..record });
+            }
 
-        thread::sleep(OPEN_TIME);
-
-        let is_wanted = number % ABORT_PERIOD != 1;
-        let result = if is_wanted {
-            retried(|| producer.commit_transaction(PATIENCE))
-        } else {
-            producer.flush(PATIENCE)
+            std::thread::sleep(OPEN_TIME);
+            Ok(())
         };
 
-        match result {
-            Ok(()) if is_wanted => committed.extend(values),
-            Err(KafkaError::Transaction(error)) if !error.txn_requires_abort() => {
-                bail!("commit: {error}")
+        let is_committed = match transact(producer, number % ABORT_PERIOD != 1, send) {
+            // The only broker of a Kafka can take longer to restart than a flush waits.
+            Err(KafkaError::Flush(_)) => {
+                retried(|| producer.abort_transaction(PATIENCE)).context("abort")?;
+                false
             }
-            _ => retried(|| producer.abort_transaction(PATIENCE)).context("abort")?,
+            ended => ended.context("a transaction has failed for good")?,
+        };
+
+        if is_committed {
+            for (partition, value) in &orders {
+                let claim = Claim::parse(*partition, -1, value)?;
+                journal.lock().acknowledged(&ORDERS, claim, Moment::now());
+            }
         }
 
         count.fetch_add(1, Ordering::Relaxed);
     }
 
-    Ok(committed)
+    Ok(())
 }

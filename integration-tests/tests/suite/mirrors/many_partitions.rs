@@ -62,14 +62,14 @@ fn copy(source: &Nodes, destination: &Destination) -> Result<()> {
         let stored = |nodes: &Nodes| raw_batches(&nodes[1].data().join(&name));
         let original = stored(source)?;
         ensure!(
-            !original.is_empty() && original == stored(&destination.nodes)?,
+            !original.is_empty() && original == stored(&destination.cluster.nodes)?,
             "{name} was not copied"
         );
     }
 
     destination.mirror("stop --quiet-time 1 --timeout 240")?;
 
-    let peak = Memory::of(destination.nodes[1].process()?.id())?.peak;
+    let peak = Memory::of(destination.cluster.nodes[1].process()?.id())?.peak;
     eprintln!("The resident memory has reached {} MiB.", peak >> 20);
     ensure!(peak < LIMIT_BYTES, "the node has exceeded its limit");
 

@@ -5,13 +5,15 @@ use std::fs;
 use anyhow::{Context, Result, ensure};
 use dohle_integration_tests::events::Record;
 use dohle_integration_tests::families::{Family, Play};
+use dohle_integration_tests::harness::record::Claim;
 use dohle_integration_tests::kafka_tools::KafkaTools;
 use dohle_integration_tests::nodes::combined;
 use dohle_integration_tests::observer::Observer;
+use dohle_integration_tests::waiting::PATIENCE;
 
 use super::destination::Destination;
-use super::evidence::{committed_values, compare_files, latest_prices};
-use super::load::Load;
+use super::evidence::{compare_files, latest_prices};
+use super::load::{ORDERS, Producers};
 use super::source::{LOGIN, PASSWORD, Source};
 use super::{eventually, readers};
 use crate::stage::same;
@@ -59,21 +61,21 @@ pub(super) fn run(
     };
     let result = moving
         .take_all_steps()
-        .with_context(|| format!("Kafka's {}", moving.source.nodes.last_words()));
+        .with_context(|| format!("Kafka's {}", moving.source.cluster.nodes.last_words()));
     moving.destination.explain(result)
 }
 
 impl Move<'_> {
     fn take_all_steps(&mut self) -> Result<()> {
-        let mut load = self.age_source().context("before the mirror")?;
+        let mut producers = self.age_source().context("before the mirror")?;
         self.create_mirror()?;
         self.verify().context("after the creation")?;
         self.follow_changes()?;
 
-        let read_at_source = self.read_in_group(&self.source.nodes.bootstrap(), 300)?;
+        let read_at_source = self.read_in_group(&self.source.cluster.nodes.bootstrap(), 300)?;
 
         self.source.restart(self.source.broker_count)?;
-        load.advance()?;
+        producers.advance()?;
         self.verify().context("after the restart of the source")?;
         self.create_topic_again()?;
 
@@ -82,10 +84,11 @@ impl Move<'_> {
             self.skip_old_format("format1", "0.10.2")?;
         }
 
-        self.cut_over(load, read_at_source)?;
+        self.cut_over(producers, read_at_source)?;
 
         let logs = self
             .destination
+            .cluster
             .nodes
             .iter()
             .flat_map(|node| node.whole_log());
@@ -98,21 +101,21 @@ impl Move<'_> {
         Ok(())
     }
 
-    fn age_source(&mut self) -> Result<Load> {
+    fn age_source(&mut self) -> Result<Producers> {
         let source = &mut self.source;
         source.create_orders()?;
         source.delete_records("orders", 40)?;
         source.create_topic("prices", 1, &COMPACTED)?;
 
-        let mut load = Load::start(&source.nodes.bootstrap(), "kafka");
-        load.advance()?;
+        let mut producers = Producers::start(&source.cluster.nodes.bootstrap(), "kafka");
+        producers.advance()?;
 
         for id in 1..source.broker_count {
             source.restart(id)?;
-            load.advance()?;
+            producers.advance()?;
         }
 
-        let observer = Observer::of_uncommitted(&source.nodes.bootstrap())?;
+        let observer = Observer::of_uncommitted(&source.cluster.nodes.bootstrap())?;
         eventually("a compaction", true, || {
             Ok(observer
                 .records("prices")?
@@ -120,7 +123,7 @@ impl Move<'_> {
                 .is_some_and(|it| it.offset > 0))
         })?;
 
-        Ok(load)
+        Ok(producers)
     }
 
     fn create_mirror(&self) -> Result<()> {
@@ -145,7 +148,7 @@ impl Move<'_> {
         )?;
         fs::write(file("login"), login(PASSWORD))?;
 
-        let address = source.nodes[1].listener("SASL_SSL")?.address();
+        let address = source.cluster.nodes[1].listener("SASL_SSL")?.address();
         let options = format!("--source {address} --mirror-config {}", file("mirror"));
 
         let allow = |rights| {
@@ -202,7 +205,7 @@ impl Move<'_> {
         let shows = |line: &str, words: &str, is_expected: bool| {
             let line = format!(
                 "{line} --bootstrap-server {}",
-                self.destination.nodes.bootstrap()
+                self.destination.cluster.nodes.bootstrap()
             );
             until(&line, |lines| lines.concat().contains(words) == is_expected)
         };
@@ -270,7 +273,7 @@ impl Move<'_> {
         } = self;
 
         // librdkafka is slow to notice that a topic has been replaced.
-        let copied = || Observer::new(&destination.nodes.bootstrap())?.records("again");
+        let copied = || destination.cluster.observer()?.records("again");
         source.create_topic("again", 1, &[])?;
 
         let former = source.observer.send_numbered("again", 0, "former", 10)?;
@@ -343,7 +346,7 @@ impl Move<'_> {
         source.delete_records(topic, start)
     }
 
-    fn cut_over(&self, mut load: Load, mut read: Vec<Record>) -> Result<()> {
+    fn cut_over(&self, mut producers: Producers, mut read: Vec<Record>) -> Result<()> {
         let Self {
             source,
             destination,
@@ -357,14 +360,19 @@ impl Move<'_> {
         );
 
         self.verify().context("before the cut-over")?;
-        load.advance()?;
-        load.finish()?;
+        producers.advance()?;
+        producers.load.end()?;
         destination.mirror("stop --quiet-time 1 --timeout 60")?;
 
         // The producers cannot tell what is committed. Kafka may skip the markers of a transaction that ends while it
         // shuts down, and that transaction then has the outcome of the next one.
-        let mut committed = committed_values(&source.observer)?;
-        ensure!(!committed.is_empty(), "the source has no committed record");
+        let committed = source
+            .observer
+            .read(ORDERS.name, |message| Claim::of(message))?;
+        ensure!(
+            committed.iter().any(|claim| claim.producer != "early"),
+            "the source has no committed transaction"
+        );
 
         compare_files(source, destination)?;
         same(
@@ -373,20 +381,18 @@ impl Move<'_> {
             &latest_prices(&destination.observer)?,
         )?;
 
-        let bootstrap = destination.nodes.bootstrap();
-        let mut load = Load::start(&bootstrap, "dohle");
-        load.advance()?;
-        committed.extend(load.finish()?);
-        committed.sort();
+        let bootstrap = destination.cluster.nodes.bootstrap();
+        let mut producers = Producers::start(&bootstrap, "dohle");
+        producers.advance()?;
 
-        // The last markers may still be on their way.
-        eventually("the committed records of both clusters", (), || {
-            same(
-                "their values",
-                &committed,
-                &committed_values(&destination.observer)?,
-            )
-        })?;
+        let load = &mut producers.load;
+        for claim in committed {
+            load.journal.lock().ledger.acknowledge(&ORDERS, claim);
+        }
+
+        load.end()?;
+        load.audit(&[ORDERS], PATIENCE)?;
+        load.journal.lock().ledger.check_nothing_else(&ORDERS)?;
 
         // With its default settings, the consumer also gets aborted records.
         let all = Observer::of_uncommitted(&bootstrap)?.records("orders")?;

@@ -47,7 +47,7 @@ fn read(family: &Family, source: &str, destination: &Destination) -> Result<()> 
         "create --source {source} --topics {TOPIC} {settings}"
     ))?;
 
-    let bootstrap = &destination.nodes[1].address();
+    let bootstrap = &destination.cluster.nodes[1].address();
     let start = |scenario, parameters| {
         family.start(&Play {
             scenario,
@@ -139,7 +139,7 @@ fn skip_offsets(source: &str, writer: &Observer, destination: &Destination) -> R
     destination.mirror("pause")?;
     writer.send_numbered(TOPIC, 0, "skipped", 5)?;
 
-    let file = destination.nodes.folder().join("offsets.json");
+    let file = destination.cluster.nodes.folder().join("offsets.json");
     let partition = json!({"topic": TOPIC, "partition": 0, "offset": 25});
     fs::write(
         &file,
@@ -166,14 +166,17 @@ fn elect_other_broker(destination: &Destination) -> Result<()> {
         .first()
         .context("the topic is missing")?;
     let other = 3 - leader;
-    let file = destination.nodes.folder().join("order.json");
+    let file = destination.cluster.nodes.folder().join("order.json");
     let partition = json!({"topic": TOPIC, "partition": 0, "replicas": [other, leader]});
     fs::write(
         &file,
         json!({"version": 1, "partitions": [partition]}).to_string(),
     )?;
 
-    let address = format!("--bootstrap-server {}", destination.nodes.bootstrap());
+    let address = format!(
+        "--bootstrap-server {}",
+        destination.cluster.nodes.bootstrap()
+    );
     call(&format!(
         "kafka-reassign-partitions {address} --execute --reassignment-json-file {}",
         file.display()

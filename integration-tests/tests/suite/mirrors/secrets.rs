@@ -127,7 +127,7 @@ fn mirror(source: &mut Nodes, destination: &Destination, allowed: &str) -> Resul
         destination.observer.watermarks("orders", 0)
     })?;
 
-    let node = &destination.nodes[1];
+    let node = &destination.cluster.nodes[1];
     let texts = [
         shown.take(),
         destination.mirror("describe --json")?.text(),

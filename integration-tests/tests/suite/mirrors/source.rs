@@ -4,11 +4,12 @@ use std::fs;
 
 use anyhow::{Context, Result};
 use dohle_integration_tests::certificates::Certificates;
+use dohle_integration_tests::harness::cluster::{Cluster, Equipment};
+use dohle_integration_tests::harness::faults::Fault;
+use dohle_integration_tests::harness::record::value;
 use dohle_integration_tests::kafka_tools::KafkaTools;
 use dohle_integration_tests::log_file::raw_batches;
-use dohle_integration_tests::nodes::{
-    Nodes, Purpose, Quorum, Roles, earlier_kafka, kafka, with_roles,
-};
+use dohle_integration_tests::nodes::{Purpose, Quorum, Roles, earlier_kafka, kafka, with_roles};
 use dohle_integration_tests::observer::Observer;
 use dohle_integration_tests::ports::free_port;
 use dohle_integration_tests::process::Running;
@@ -40,7 +41,7 @@ zookeeper.session.timeout.ms=30000";
 pub(super) struct Source<'a> {
     pub(super) version: &'a str,
     pub(super) observer: Observer,
-    pub(super) nodes: Nodes,
+    pub(super) cluster: Cluster,
     pub(super) broker_count: i32,
     pub(super) certificates: Certificates,
     zookeeper: Option<Running>,
@@ -103,16 +104,11 @@ impl<'a> Source<'a> {
             builder = builder.quorum(Quorum::ZooKeeper(port));
         }
 
-        let nodes = builder.start()?;
-        let observer = Observer::new(&nodes.bootstrap())?;
-        eventually("all brokers of Kafka", nodes.iter().count(), || {
-            observer.brokers()
-        })?;
-
+        let cluster = Cluster::start(builder, Equipment::default())?;
         Ok(Self {
             version,
-            observer,
-            nodes,
+            observer: cluster.observer()?,
+            cluster,
             broker_count,
             certificates,
             zookeeper,
@@ -127,7 +123,10 @@ impl<'a> Source<'a> {
 
     /// Runs one of Kafka's tools, because Dohle's need Kafka 3.0.
     pub(super) fn call(&self, line: &str) -> Result<Vec<String>> {
-        let line = format!("{line} --bootstrap-server {}", self.nodes.bootstrap());
+        let line = format!(
+            "{line} --bootstrap-server {}",
+            self.cluster.nodes.bootstrap()
+        );
         let words: Vec<&str> = line.split(' ').collect();
         Ok(self.tools.succeed(words[0], &words[1..], "")?.output)
     }
@@ -145,7 +144,7 @@ impl<'a> Source<'a> {
     /// Creates `orders` with 100 records in each partition, from [`FIRST_OFFSETS`] on.
     pub(super) fn create_orders(&self) -> Result<()> {
         for (partition, offset) in FIRST_OFFSETS.iter().enumerate() {
-            for node in self.nodes.iter() {
+            for node in self.cluster.nodes.iter() {
                 // Kafka continues a segment that it finds in the folder of a new partition.
                 let folder = node.data().join(format!("orders-{partition}"));
                 fs::create_dir(&folder)?;
@@ -156,8 +155,8 @@ impl<'a> Source<'a> {
         self.create_topic("orders", 3, &[("max.message.bytes", "2000000")])?;
 
         for (partition, offset) in (0..).zip(FIRST_OFFSETS) {
-            self.observer
-                .send_numbered("orders", partition, "early", 100)?;
+            let records = (0..100).map(|number| (None, value(number, "early", 0)));
+            self.observer.send("orders", partition, records, &[])?;
             eventually("high offsets", (offset, offset + 100), || {
                 self.observer.watermarks("orders", partition)
             })?;
@@ -168,7 +167,7 @@ impl<'a> Source<'a> {
 
     /// Deletes the records of the first partition of a topic before this offset.
     pub(super) fn delete_records(&self, topic: &str, offset: i64) -> Result<()> {
-        let file = self.nodes.folder().join("deletion.json");
+        let file = self.cluster.nodes.folder().join("deletion.json");
         let partition = json!({"topic": topic, "partition": 0, "offset": offset});
         fs::write(
             &file,
@@ -203,7 +202,7 @@ impl<'a> Source<'a> {
         ))?;
 
         let first_batch = || {
-            let stored = raw_batches(&self.nodes[1].data().join(format!("{topic}-0")))?;
+            let stored = raw_batches(&self.cluster.nodes[1].data().join(format!("{topic}-0")))?;
             stored
                 .into_iter()
                 .find(|bytes| bytes[MAGIC_POSITION] == 2)
@@ -218,8 +217,9 @@ impl<'a> Source<'a> {
 
     /// Restarts a broker, and waits until its replicas are in sync.
     pub(super) fn restart(&mut self, id: i32) -> Result<()> {
-        self.nodes.restart(id)?;
-        self.observer = Observer::new(&self.nodes.bootstrap())?;
+        self.cluster.inject(&[id], &Fault::Stop)?;
+        self.cluster.heal(&[id], &Fault::Stop)?;
+        self.observer = self.cluster.observer()?;
         eventually("replicas in sync", "", || {
             Ok(self
                 .call("kafka-topics --describe --under-replicated-partitions")?

@@ -36,7 +36,7 @@ pub(super) fn run() -> Result<()> {
         &[("acks", "1"), ("enable.idempotence", "false")],
     )?;
 
-    let source = standby.nodes.bootstrap();
+    let source = standby.cluster.nodes.bootstrap();
     let reversal = start(&format!(
         "mirror reverse --bootstrap-server {address} --mirror back --source {source}"
     ))?;
