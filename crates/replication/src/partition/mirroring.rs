@@ -204,6 +204,8 @@ impl<'a> MirrorWriter<'a> {
     ///
     /// # Errors
     /// See [`MirrorError`].
+    ///
+    /// [`PartitionLog::placeholders`]: dohle_log::PartitionLog::placeholders
     pub fn pass(
         &self,
         end: Offset,

@@ -29,8 +29,7 @@ impl Partition {
             .ok_or_else(|| self.why_not_leading())
     }
 
-    /// See [`PartitionLog::begin_verification`]. Fails while the log is in use; [`Self::begin_verification`] then
-    /// waits.
+    /// Like [`Self::begin_verification`], but fails instead of waiting while the log is in use.
     pub fn try_begin_verification(
         &self,
         header: &BatchHeader,
@@ -40,7 +39,7 @@ impl Partition {
         Ok(log.begin_verification(header, has_own_epoch, self.environment.clock.now_ms()))
     }
 
-    /// See [`PartitionLog::begin_verification`]. Blocks.
+    /// See [`PartitionLog::begin_verification`](dohle_log::PartitionLog::begin_verification). Blocks.
     pub fn begin_verification(
         &self,
         header: &BatchHeader,
@@ -50,7 +49,7 @@ impl Partition {
             .begin_verification(header, has_own_epoch, self.environment.clock.now_ms())
     }
 
-    /// See [`PartitionLog::producer_epoch`]. Fails while the log is in use; [`Self::producer_epoch`] then waits.
+    /// Like [`Self::producer_epoch`], but fails instead of waiting while the log is in use.
     pub fn try_producer_epoch(
         &self,
         producer_id: ProducerId,
@@ -59,7 +58,7 @@ impl Partition {
         Ok(log.producer_epoch(producer_id))
     }
 
-    /// See [`PartitionLog::producer_epoch`]. Blocks.
+    /// See [`PartitionLog::producer_epoch`](dohle_log::PartitionLog::producer_epoch). Blocks.
     pub fn producer_epoch(&self, producer_id: ProducerId) -> Option<ProducerEpoch> {
         self.lock_log().producer_epoch(producer_id)
     }
