@@ -13,8 +13,6 @@ pub(crate) struct StaticConfig {
     pub(crate) roles: Roles,
     /// The listeners that were opened at the start.
     pub(crate) listeners: Vec<Listener>,
-    pub(crate) static_voters: Vec<(i32, String, u16)>,
-    pub(crate) controller_listener_names: Vec<String>,
     pub(crate) broker_rack: Option<String>,
     pub(crate) selects_replicas_by_rack: bool,
     pub(crate) auto_create_topics_enable: bool,
@@ -32,8 +30,6 @@ impl StaticConfig {
         Self {
             roles: config.roles,
             listeners: config.listeners.clone(),
-            static_voters: config.static_voters.clone(),
-            controller_listener_names: config.controller_listener_names.clone(),
             broker_rack: config.broker_rack.clone(),
             selects_replicas_by_rack: config.selects_replicas_by_rack(),
             auto_create_topics_enable: config.auto_create_topics_enable,
