@@ -130,6 +130,9 @@ impl Stage<'_> {
     /// The clients or the replicas do not recover in time, or the program was told to end.
     pub(crate) fn play(&mut self, kind: Kind, program: &Program) -> Result<()> {
         self.wait_until_in_sync(Instant::now())?;
+
+        // A client that has just started is first served from its backlog, whose age would count as a pause.
+        self.wait_until_all_are_served()?;
         self.wait_until_all_are_served()?;
 
         match kind {
