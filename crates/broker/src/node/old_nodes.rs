@@ -138,18 +138,20 @@ impl ReleaseCheck<'_> {
     }
 
     async fn old_controllers(&self, image: &Image) -> BTreeSet<i32> {
-        let examine = async |controller: &ControllerImage| {
-            let address = controller_address(self.config, controller)?;
-            let client = self.dial(Destination::Replica(controller.id), address);
-
-            is_old(client.await?.versions()).then_some(controller.id)
-        };
-
         let suspects = image.controllers();
         let suspects = suspects.filter(|node| self.is_registered_as_old(node.id, &node.features));
 
-        let verdicts = join_all(suspects.map(|node| examine(node))).await;
-        verdicts.into_iter().flatten().collect()
+        let verdicts: Vec<_> = suspects.map(|node| self.examine_controller(node)).collect();
+        join_all(verdicts).await.into_iter().flatten().collect()
+    }
+
+    /// Returns the id of the controller if it answers as an old one.
+    async fn examine_controller(&self, controller: &ControllerImage) -> Option<i32> {
+        let address = controller_address(self.config, controller)?;
+        let destination = Destination::Replica(controller.id);
+        let client = self.dial(destination, address).await?;
+
+        is_old(client.versions()).then_some(controller.id)
     }
 
     async fn old_brokers(&self, image: &Image) -> BTreeSet<i32> {
