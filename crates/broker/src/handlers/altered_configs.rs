@@ -143,3 +143,23 @@ fn response<Q: AlterRequest>(results: Vec<ResourceResult>) -> Q::Response {
     Q::add_results(&mut response, results);
     response
 }
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn repeated_resource_is_rejected_every_time() {
+        let resources = [(2, "a"), (4, "a"), (2, "a"), (2, "b")];
+        let keys = resources.map(|(kind, name)| (kind, name.to_owned()));
+        let outcomes = check_each(keys.into(), &resources, |_| async { Ok(Step::Forward) });
+
+        let twice = Err(invalid("Each resource must appear at most once."));
+        assert_eq!(
+            outcomes.now_or_never().unwrap(),
+            [twice.clone(), Ok(Step::Forward), twice, Ok(Step::Forward)]
+        );
+    }
+}

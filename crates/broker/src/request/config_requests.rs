@@ -300,22 +300,6 @@ mod tests {
     }
 
     #[test]
-    fn repeated_resource_is_rejected_every_time() {
-        let resources = [(2, "a"), (4, "a"), (2, "a"), (2, "b")];
-        let outcomes = preprocess(
-            &resources,
-            |it| (it.0, it.1),
-            |_| async { Ok(Step::Forward) },
-        );
-        let outcomes = futures_util::FutureExt::now_or_never(outcomes).unwrap();
-        let twice = Err(invalid("Each resource must appear at most once."));
-        assert_eq!(
-            outcomes,
-            [twice.clone(), Ok(Step::Forward), twice, Ok(Step::Forward)]
-        );
-    }
-
-    #[test]
     fn broker_name_must_be_empty_or_the_own_id() {
         let layer =
             |name| layer_of(BrokerId(1), name).map_err(|(_, message)| message.unwrap_or_default());
