@@ -47,11 +47,16 @@ impl Script {
 
         match key {
             ApiKey::ApiVersions => {
-                let api_keys = vec![ApiVersion {
-                    api_key: ApiKey::Metadata.code(),
+                let served = [
+                    (ApiKey::Metadata, 8),
+                    (ApiKey::SaslHandshake, 1),
+                    (ApiKey::SaslAuthenticate, 2),
+                ];
+                let api_keys = Vec::from(served.map(|(key, max_version)| ApiVersion {
+                    api_key: key.code(),
                     min_version: 0,
-                    max_version: 8,
-                }];
+                    max_version,
+                }));
                 ApiVersionsResponse {
                     api_keys,
                     ..Default::default()
