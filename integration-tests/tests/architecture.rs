@@ -565,11 +565,7 @@ fn lints_that_guard_the_gates_include_those_of_the_workspace() {
 fn the_manual_has_each_reason_of_the_gates() {
     let manual = fs::read_to_string(package_folder().join("../docs/architecture.md")).unwrap();
     let mut count = 0;
-    for (path, text) in BEHIND_GATES.into_iter().flat_map(product_code) {
-        if !path.contains("/removal") {
-            continue;
-        }
-
+    for (_, text) in BEHIND_GATES.into_iter().flat_map(product_code) {
         let Some((_, rest)) = text.split_once("fn reason(") else {
             continue;
         };
