@@ -34,7 +34,9 @@ impl Service for Listing {
 
     async fn call(&self, _: &Connection, frame: Bytes, (): &mut ()) -> Outcome {
         let header = RequestHeader::decode(&mut Reader::new(&frame)).unwrap();
-        assert_eq!(header.api_key, ApiKey::ApiVersions.code());
+        if header.api_key != ApiKey::ApiVersions.code() {
+            return Outcome::Later(Box::pin(std::future::pending()));
+        }
 
         let listed = ApiVersion {
             api_key: self.0.code(),
@@ -119,7 +121,7 @@ fn cluster_with_an_old_registration(api: Option<ApiKey>) -> Cluster {
         let heartbeat = BrokerHeartbeatRequest {
             broker_id: OLD_BROKER.into(),
             broker_epoch: registered.broker_epoch,
-            current_metadata_offset: registered.broker_epoch,
+            current_metadata_offset: 1_000,
             ..Default::default()
         };
         let call = client.call(ApiKey::BrokerHeartbeat, 1, &heartbeat);

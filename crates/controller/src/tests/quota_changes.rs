@@ -86,7 +86,10 @@ fn entity_with_an_error_stays_as_it_is() {
 #[test]
 fn quotas_wait_until_every_node_can_read_them() {
     let mut cluster = Cluster::of(&[1]);
-    cluster.controller.follow_voters(vec![2]);
+    let mut kafka = super::cluster::registration(7, 1);
+    kafka.features.retain(|it| !it.name.starts_with("dohle."));
+    cluster.register(&kafka).unwrap();
+
     assert_eq!(
         alter(&mut cluster, vec![entry("a", &[(BYTES, Some(5.0))])]),
         (vec![35], 0)

@@ -514,11 +514,8 @@ fn kraft_version_is_raised_once_all_voters_are_identified_and_never_lowered() {
 }
 
 #[test]
-fn quorum_that_was_founded_as_a_dynamic_one_gets_no_record_that_earlier_releases_would_stop_at() {
-    let mut cluster = Cluster::with_features(&[(METADATA_VERSION, 30)], 1, |_| {});
-    cluster
-        .register(&registration_of_earlier_release(2))
-        .unwrap();
+fn quorum_that_was_founded_as_a_dynamic_one_gets_no_record_of_its_level() {
+    let mut cluster = Cluster::of(&[1]);
     let (response, records) = ask(&mut cluster, vec![update(KRAFT_VERSION, 1, UPGRADE)], false);
     assert_eq!((response.error_code, records), (0, vec![]));
 }
