@@ -334,15 +334,22 @@ impl PartitionLog {
         &mut self,
         change: impl FnOnce(&mut KnownDamage),
     ) -> io::Result<()> {
-        let before = self.reader.known_damage();
-        let mut damage = before.clone();
+        let mut damage = self.reader.known_damage();
         change(&mut damage);
 
-        if damage != before {
+        self.publish_damage(damage);
+        self.save_damage_unless_full()
+    }
+
+    /// Changes the known damage in memory.
+    fn publish_damage(&mut self, damage: KnownDamage) {
+        if damage != self.reader.known_damage() {
             self.reader.set_damage(damage);
             self.is_damage_saved = false;
         }
+    }
 
+    fn save_damage_unless_full(&mut self) -> io::Result<()> {
         match self.save_damage() {
             Err(error) if Fault::of(&error) == Fault::Shortage => Ok(()),
             saved => saved,

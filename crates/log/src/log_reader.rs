@@ -480,7 +480,20 @@ impl LogReader {
         read()
     }
 
+    /// Locates a range, and does so again if the known damage has changed meanwhile. The lookup may then have passed
+    /// over corrupt bytes whose hole it did not know, and the reader would skip their records.
     fn try_read(&self, wanted: ReadOptions) -> Result<LocatedRange, ReadError> {
+        loop {
+            let changes = self.damage_changes();
+            let located = self.locate_intact(wanted);
+
+            if self.damage_changes() == changes {
+                return located;
+            }
+        }
+    }
+
+    fn locate_intact(&self, wanted: ReadOptions) -> Result<LocatedRange, ReadError> {
         let Some(damage) = &*self.damage.load() else {
             return self.locate(wanted);
         };

@@ -617,7 +617,18 @@ impl Segment {
     }
 
     pub(crate) fn set_corrupt_ranges(&self, corrupt: &[CorruptRange]) {
-        self.inner.write().corrupt = (!corrupt.is_empty()).then(|| corrupt.into());
+        self.set_corrupt_ranges_and(corrupt, || ());
+    }
+
+    /// Also runs `meanwhile`, before any lookup can see the new ranges. It must not use this segment.
+    pub(crate) fn set_corrupt_ranges_and(
+        &self,
+        corrupt: &[CorruptRange],
+        meanwhile: impl FnOnce(),
+    ) {
+        let mut inner = self.inner.write();
+        inner.corrupt = (!corrupt.is_empty()).then(|| corrupt.into());
+        meanwhile();
     }
 
     /// Whether the last check could not open the `.log` file, so that all its bytes count as corrupt.

@@ -156,15 +156,21 @@ impl SegmentCheck {
         Ok(self.scan.position() - start)
     }
 
-    /// Makes the readers of the segment avoid its corrupt bytes, logs new ones, and enters the findings in `damage`.
-    pub(crate) fn finish(self, topic_partition: &TopicPartition, damage: &mut KnownDamage) {
+    /// Logs new corrupt bytes, and makes lookups in the segment pass over all of them. `publish` gets `damage` with the
+    /// findings, at a moment when no lookup runs. A reader would take the passed bytes for a gap without their hole.
+    pub(crate) fn finish(
+        self,
+        topic_partition: &TopicPartition,
+        mut damage: KnownDamage,
+        publish: impl FnOnce(KnownDamage),
+    ) {
         let covered = self.segment.base_offset()..self.end_offset;
         damage.forget_unopened(&covered);
 
         if self.file == FileState::Unopenable {
             damage.add_unopened(covered);
         } else {
-            self.findings.apply_to(damage);
+            self.findings.apply_to(&mut damage);
         }
 
         let former = self.segment.corrupt_ranges();
@@ -174,7 +180,8 @@ impl SegmentCheck {
             }
         }
 
-        self.segment.set_corrupt_ranges(&self.findings.corrupt);
+        self.segment
+            .set_corrupt_ranges_and(&self.findings.corrupt, || publish(damage));
         self.segment.set_unopenable(self.file != FileState::Open);
     }
 }
@@ -223,7 +230,11 @@ impl PartitionLog {
 
         let derived = check.derived.take();
         let topic_partition = self.topic_partition.clone();
-        self.change_damage(|damage| check.finish(&topic_partition, damage))?;
+        let known = self.reader.known_damage();
+        check.finish(&topic_partition, known, |damage| {
+            self.publish_damage(damage)
+        });
+        self.save_damage_unless_full()?;
 
         match derived {
             Some(derived) => self.mend_derived_files(&segments[..=at], &derived),

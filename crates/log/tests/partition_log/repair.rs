@@ -1,7 +1,7 @@
 //! A log notices which records it has lost, fails to read only those, and gets them back from a healthy copy.
 
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Barrier};
 
 use dohle_config::TopicConfig;
 use dohle_log::{
@@ -206,6 +206,36 @@ fn flipped_bit_in_any_field_costs_only_its_batch_and_is_repaired() {
                 "byte {at} of batch {batch}"
             );
         }
+    }
+}
+
+#[test]
+fn read_during_a_check_never_skips_the_records_that_it_finds_damaged() {
+    for _ in 0..200 {
+        let (disk, mut log) = filled();
+        let reader = log.reader();
+
+        // The second batch gets an unknown magic.
+        let batch_bytes = usize::try_from(reader.size_bytes()).unwrap() / BATCHES as usize;
+        disk.flip_bit(&path(&segment_names(&disk)[0]), batch_bytes + 16);
+
+        let start = Barrier::new(2);
+        let read_until_damaged = || {
+            start.wait();
+            loop {
+                match reader.read(Offset(3), 1, END, true, Waiting::ForDisk) {
+                    Ok(slice) => assert_eq!(slice.position, batch_bytes as u64),
+                    Err(ReadError::Damaged(_)) => return,
+                    Err(_) => {}
+                }
+            }
+        };
+
+        std::thread::scope(|scope| {
+            scope.spawn(read_until_damaged);
+            start.wait();
+            check(&mut log);
+        });
     }
 }
 

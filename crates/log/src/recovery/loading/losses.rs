@@ -66,7 +66,11 @@ impl LogLoader<'_> {
                 let expected = epochs_around(segments, at, epochs.entries().to_vec());
                 let mut check = SegmentCheck::new(segment, expected, self.damage.clone())?;
                 check.advance(u64::MAX)?;
-                check.finish(&self.options.topic_partition, &mut self.damage);
+
+                let known = std::mem::take(&mut self.damage);
+                check.finish(&self.options.topic_partition, known, |damage| {
+                    self.damage = damage
+                });
             }
         }
 
