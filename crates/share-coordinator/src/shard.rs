@@ -195,7 +195,7 @@ impl ShareShard {
 
         let value = state
             .update_for_read(leader_epoch)
-            .map(|update| self.record_for(state, update, now_ms));
+            .map(|update| self.record_for(key, state, update, now_ms));
         Ok((state.share_state(), value))
     }
 
@@ -225,6 +225,7 @@ impl ShareShard {
         Ok((
             (),
             Some(self.record_for(
+                key,
                 state,
                 state.update_for_write(update, self.leader_epoch(key)),
                 now_ms,
@@ -254,8 +255,27 @@ impl ShareShard {
         ))
     }
 
-    fn record_for(&self, state: &StoredState, update: ShareUpdate, now_ms: i64) -> RecordValue {
-        state.record_for(update, self.config.updates_per_snapshot, now_ms)
+    fn record_for(
+        &self,
+        key: &SharePartitionKey,
+        state: &StoredState,
+        update: ShareUpdate,
+        now_ms: i64,
+    ) -> RecordValue {
+        let epoch = update
+            .leader_epoch
+            .max(update.offsets_epoch.unwrap_or_default());
+        if self.may_snapshot(key, epoch) {
+            state.record_for(update, self.config.updates_per_snapshot, now_ms)
+        } else {
+            RecordValue::Update(update)
+        }
+    }
+
+    /// Whether a snapshot may name this leader epoch. It says that the state has followed the truncations up to there,
+    /// which this coordinator cannot know while its metadata lags behind that of the leader.
+    fn may_snapshot(&self, key: &SharePartitionKey, epoch: LeaderEpoch) -> bool {
+        self.leader_epoch(key).is_none_or(|known| epoch <= known)
     }
 
     fn leader_epoch(&self, key: &SharePartitionKey) -> Option<LeaderEpoch> {
@@ -334,7 +354,8 @@ impl ShareShard {
         effects.allow_split();
 
         for (key, state) in &self.states {
-            if state.snapshot_age(now_ms) >= self.config.cold_snapshot_interval {
+            let is_due = state.snapshot_age(now_ms) >= self.config.cold_snapshot_interval;
+            if is_due && self.may_snapshot(key, state.newest_epoch()) {
                 let value = RecordValue::Snapshot(state.cold_snapshot(now_ms));
                 effects.append(ShareRecord {
                     key: key.clone(),

@@ -264,6 +264,12 @@ impl StoredState {
         }
     }
 
+    /// The latest leader epoch that a snapshot of this state would name.
+    pub(crate) fn newest_epoch(&self) -> LeaderEpoch {
+        let offsets_epoch = self.current.offsets_epoch.unwrap_or_default();
+        self.current.leader_epoch.max(offsets_epoch)
+    }
+
     /// Whether this state is older than a truncation, and has yet to follow it.
     pub(crate) fn predates(&self, truncation: &Truncation) -> bool {
         self.snapshots_leader_epoch < truncation.leader_epoch

@@ -1,5 +1,7 @@
 //! The five operations, their errors, and the records that they write.
 
+use std::time::Duration;
+
 use dohle_coordinator_runtime::{CoordinatorBudget, LogAccessError};
 use dohle_model::{LeaderEpoch, Offset, PartitionIndex};
 use dohle_protocol::ErrorCode;
@@ -612,13 +614,21 @@ async fn next_coordinator_follows_a_missed_truncation_once_whatever_the_clocks_s
 
 #[tokio::test(start_paused = true)]
 async fn write_of_the_new_leader_does_not_hide_a_missed_truncation() {
-    let mut broker = Broker::start(500).await;
-    broker.initialize(key(0)).await;
-    advance(&broker, 1, 10).await;
-    advance(&broker, 2, 11).await;
+    // Neither the number of updates nor their age may lead to a snapshot in the epoch that the metadata lacks.
+    for (updates_per_snapshot, idle) in [
+        (500, Duration::ZERO),
+        (0, Duration::ZERO),
+        (500, 2 * INTERVAL),
+    ] {
+        let mut broker = Broker::start(updates_per_snapshot).await;
+        broker.initialize(key(0)).await;
+        advance(&broker, 1, 10).await;
+        advance(&broker, 2, 11).await;
+        pass(idle).await;
 
-    broker.truncate(truncation(2, FAR_BEHIND_MS));
-    assert_eq!(start_offset_after_take_over(&mut broker).await, 6);
+        broker.truncate(truncation(2, FAR_BEHIND_MS));
+        assert_eq!(start_offset_after_take_over(&mut broker).await, 6);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -128,7 +128,7 @@ async fn leader_that_has_read_a_new_state_fences_earlier_ones_after_pruning() {
 
         broker
             .coordinator
-            .read(key(0), LeaderEpoch(5))
+            .read(key(0), LeaderEpoch(1))
             .await
             .unwrap();
     }
@@ -139,7 +139,7 @@ async fn leader_that_has_read_a_new_state_fences_earlier_ones_after_pruning() {
 
     broker.take_over().await;
     assert_eq!(
-        broker.coordinator.read(key(0), LeaderEpoch(4)).await,
+        broker.coordinator.read(key(0), LeaderEpoch(0)).await,
         Err(ShareStateError::FENCED_LEADER_EPOCH)
     );
 }
