@@ -3,7 +3,7 @@
 //! A registration names such a node, but outlives its process. So a node counts only if it also answers as an old one.
 //! One that does not answer counts as stopped, because a start must not depend on it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,11 +40,14 @@ const RESPONSE_MAX: Duration = Duration::from_secs(10);
     "this node cannot start beside nodes that run a release of Dohle before {PREVIOUS_RELEASE}: {}. Upgrade the cluster \
      through each release up to {PREVIOUS_RELEASE} first, or stop all its nodes and start them with this release. This \
      node can still start with its former release",
-    .ids.iter().map(|id| format!("node {id}")).collect::<Vec<_>>().join(", ")
+    .addresses.iter().map(|(id, address)| format!("node {id} at {address}")).collect::<Vec<_>>().join(", ")
 )]
 pub struct OldNodes {
-    ids: BTreeSet<i32>,
+    addresses: Addresses,
 }
+
+/// The hosts and ports at which nodes have answered, by their ids.
+type Addresses = BTreeMap<i32, String>;
 
 /// Asks the configured controllers for the nodes of the cluster, and checks their releases. Uses no disk.
 ///
@@ -70,10 +73,10 @@ pub async fn check_releases(
         return Ok(());
     };
 
-    let (mut ids, brokers) = join(check.old_controllers(&image), check.old_brokers(&image)).await;
-    ids.extend(brokers);
+    let (mut old, brokers) = join(check.old_controllers(&image), check.old_brokers(&image)).await;
+    old.extend(brokers);
 
-    Ok(refuse(ids)?)
+    Ok(refuse(old)?)
 }
 
 /// Checks the brokers in a controller's own metadata, which is all that it has while no other controller runs.
@@ -88,12 +91,12 @@ pub(super) async fn check_brokers(
     refuse(ReleaseCheck { dialer, config }.old_brokers(image).await)
 }
 
-fn refuse(ids: BTreeSet<i32>) -> Result<(), OldNodes> {
-    if ids.is_empty() {
+fn refuse(addresses: Addresses) -> Result<(), OldNodes> {
+    if addresses.is_empty() {
         return Ok(());
     }
 
-    Err(OldNodes { ids })
+    Err(OldNodes { addresses })
 }
 
 /// The connections by which a node examines the others.
@@ -131,13 +134,17 @@ impl ReleaseCheck<'_> {
             ..Default::default()
         };
         let deadline = Instant::now() + RESPONSE_MAX;
-        let response = client.request(&request, deadline).await.ok()?;
+        let response = client.request(&request, deadline).await;
+        if Instant::now() >= deadline {
+            report_silence(address, RESPONSE_MAX);
+        }
 
+        let response = response.ok()?;
         let image = replay_response(Arc::default(), &response, drop).ok()?;
         (!image.is_empty()).then_some(image)
     }
 
-    async fn old_controllers(&self, image: &Image) -> BTreeSet<i32> {
+    async fn old_controllers(&self, image: &Image) -> Addresses {
         let suspects = image.controllers();
         let suspects = suspects.filter(|node| self.is_registered_as_old(node.id, &node.features));
 
@@ -145,16 +152,16 @@ impl ReleaseCheck<'_> {
         join_all(verdicts).await.into_iter().flatten().collect()
     }
 
-    /// Returns the id of the controller if it answers as an old one.
-    async fn examine_controller(&self, controller: &ControllerImage) -> Option<i32> {
+    /// Returns the id and the address of the controller if it answers as an old one.
+    async fn examine_controller(&self, controller: &ControllerImage) -> Option<(i32, String)> {
         let address = controller_address(self.config, controller)?;
         let destination = Destination::Replica(controller.id);
         let client = self.dial(destination, address).await?;
 
-        is_old(client.versions()).then_some(controller.id)
+        is_old(client.versions()).then(|| (controller.id, shown(address)))
     }
 
-    async fn old_brokers(&self, image: &Image) -> BTreeSet<i32> {
+    async fn old_brokers(&self, image: &Image) -> Addresses {
         // A broker that was lost long ago would delay every start.
         let suspects = image.brokers().filter(|node| !node.fenced);
         let suspects = suspects.filter(|node| self.is_registered_as_old(node.id.0, &node.features));
@@ -163,17 +170,18 @@ impl ReleaseCheck<'_> {
         join_all(verdicts).await.into_iter().flatten().collect()
     }
 
-    /// Returns the id of the broker if it answers as an old one.
-    async fn examine_broker(&self, broker: &BrokerImage) -> Option<i32> {
+    /// Returns the id and the address of the broker if it answers as an old one.
+    async fn examine_broker(&self, broker: &BrokerImage) -> Option<(i32, String)> {
         // A controller may not know the listener that brokers have for each other.
         let listener = &self.config.inter_broker_listener_name;
         let endpoint = broker.endpoints.iter().find(|it| it.name == *listener);
         let endpoint = endpoint.or(broker.endpoints.first())?;
 
         let connecting = self.dialer.identify(broker.id, endpoint, self.client_id());
-        let client = timeout(CONNECTION_MAX, connecting).await.ok()?.ok()?;
+        let address = (endpoint.host.as_str(), endpoint.port);
+        let client = within(CONNECTION_MAX, address, connecting).await?.ok()?;
 
-        is_old(client.versions()).then_some(broker.id.0)
+        is_old(client.versions()).then(|| (broker.id.0, shown(address)))
     }
 
     /// Whether another node has last registered with an old release of Dohle. All since 0.4.0 know rules for topics.
@@ -188,12 +196,34 @@ impl ReleaseCheck<'_> {
         let runtime = Handle::current();
         let dialing = self.dialer.dial(destination, address, &client_id, &runtime);
 
-        timeout(CONNECTION_MAX, dialing).await.ok()?.ok()
+        within(CONNECTION_MAX, address, dialing).await?.ok()
     }
 
     fn client_id(&self) -> String {
         format!("node-{}", self.config.node_id)
     }
+}
+
+/// Waits for the node at `address`, and logs it if that has delayed the start in vain.
+async fn within<T>(
+    limit: Duration,
+    address: (&str, u16),
+    answer: impl Future<Output = T>,
+) -> Option<T> {
+    let answer = timeout(limit, answer).await;
+    answer.inspect_err(|_| report_silence(address, limit)).ok()
+}
+
+fn report_silence(address: (&str, u16), waited: Duration) {
+    tracing::warn!(
+        address = shown(address),
+        waited_ms = waited.as_millis(),
+        "a node has not answered, so this one starts without knowing its release"
+    );
+}
+
+fn shown((host, port): (&str, u16)) -> String {
+    format!("{host}:{port}")
 }
 
 /// Whether a node lists APIs of Dohle, but none that has come since 0.3.0. Apache Kafka lists none at all. A controller

@@ -24,7 +24,7 @@ use crate::node_rights::connect_to_controller;
 use crate::world::{CLUSTER_ID, Cluster, address_of};
 
 const OLD_BROKER: u8 = 99;
-const REFUSAL: &str = "run a release of Dohle before 0.4.0: node 99.";
+const REFUSAL: &str = "run a release of Dohle before 0.4.0: node 99 at 10.0.0.99:9092.";
 
 /// A broker that lists one API, and answers nothing but ApiVersions.
 struct Listing(ApiKey);

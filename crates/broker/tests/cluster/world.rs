@@ -773,7 +773,8 @@ impl Cluster {
 
     /// Checks the releases of the other nodes, as the binary does before it starts a node. Returns the refusal.
     pub(crate) fn check_releases(&mut self, id: u8) -> Option<String> {
-        let (time, seed) = (self.time, self.seed);
+        let time = self.time;
+        let seed = self.seed;
         let config = self.config(id);
         let disk = Arc::clone(self.disk(id));
         let network = Arc::new(NodeNetwork {

@@ -528,6 +528,16 @@ no problems
     }
 
     #[test]
+    fn broker_before_the_previous_release_is_a_problem() {
+        let mut cluster = healthy();
+        cluster.brokers[1].state.as_mut().unwrap().is_too_old = true;
+
+        let (text, is_healthy) = report(&cluster, &BTreeMap::new(), &[]);
+        let expected = "broker 2 runs a release of Dohle before 0.4.0 [broker-too-old]";
+        assert!(text.contains(expected) && !is_healthy, "{text}");
+    }
+
+    #[test]
     fn every_problem_is_named_once() {
         let mut cluster = healthy();
         cluster.brokers[1].state = Err(BrokerDown::Fenced);

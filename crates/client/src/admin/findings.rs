@@ -47,6 +47,8 @@ pub enum Finding {
         /// The error of the request.
         reason: String,
     },
+    /// This broker runs a release of Dohle before 0.4.0.
+    BrokerTooOld(i32),
     /// A log directory is offline.
     DirectoryFailed {
         /// The id of the broker.
@@ -263,6 +265,7 @@ impl Finding {
             Self::BrokerDown { .. } => FindingCode::BrokerDown,
             Self::BrokersUnreachable { .. } => FindingCode::BrokerUnreachable,
             Self::ReportMissing { .. } => FindingCode::BrokerReportMissing,
+            Self::BrokerTooOld(_) => FindingCode::BrokerTooOld,
             Self::DirectoryFailed { .. } => FindingCode::LogDirectoryFailed,
             Self::DiskAlmostFull { .. } => FindingCode::DiskAlmostFull,
             Self::NoActiveController { .. } => FindingCode::NoActiveController,
@@ -325,6 +328,7 @@ impl Finding {
             | Self::TooFewBrokers { .. } => Subject::Cluster,
             Self::BrokerDown { broker, .. }
             | Self::ReportMissing { broker, .. }
+            | Self::BrokerTooOld(broker)
             | Self::RecordsSetAside { broker, .. }
             | Self::ClockAhead { broker, .. }
             | Self::ClockBehind { broker, .. }
@@ -380,6 +384,9 @@ impl Finding {
             }
             Self::ReportMissing { .. } => {
                 "Its coordinators may be loading, or lack replicas. If this lasts, read its log."
+            }
+            Self::BrokerTooOld(_) => {
+                "Releases after 0.4.0 cannot work with it, and refuse to start beside it. Upgrade it through each release."
             }
             Self::DirectoryFailed { .. } => "Repair or replace the disk, and restart the broker.",
             Self::DiskAlmostFull { .. } => {
@@ -504,6 +511,9 @@ impl fmt::Display for Finding {
                     f,
                     "broker {broker} is up, but its groups or disks are unknown: {reason}"
                 )
+            }
+            Self::BrokerTooOld(broker) => {
+                write!(f, "broker {broker} runs a release of Dohle before 0.4.0")
             }
             Self::DirectoryFailed { broker, path } => {
                 write!(f, "broker {broker}: log directory {path} has failed")

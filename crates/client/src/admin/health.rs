@@ -7,8 +7,8 @@ use dohle_balancer::Racks;
 use dohle_model::BrokerId;
 use dohle_protocol::messages::describe_share_group_health_response::ShareGroupHealth;
 use dohle_protocol::messages::{
-    DescribeDamageResponse, DescribeMirrorsResponse, DescribeRemoteStorageResponse,
-    DescribeShareGroupHealthRequest,
+    DescribeDamageResponse, DescribeLagRequest, DescribeMirrorsResponse,
+    DescribeRemoteStorageResponse, DescribeShareGroupHealthRequest, DescribeTopicRulesRequest,
 };
 use futures_util::future::{join, join_all, join3};
 
@@ -163,6 +163,8 @@ pub struct BrokerState {
     pub groups: BTreeMap<String, usize>,
     /// Whether the broker's process is known to be a controller, too.
     pub is_combined: bool,
+    /// Whether the broker runs a release of Dohle beside which this one refuses to start.
+    pub is_too_old: bool,
     /// Why the broker has not reported all of this, although it answers.
     pub failure: Option<ClientError>,
 }
@@ -473,6 +475,8 @@ impl Admin {
         answers.state.log_dirs =
             visible(log_dirs, HiddenPart::LogDirs, &mut answers.hidden)?.unwrap_or_default();
 
+        answers.state.is_too_old = self.is_too_old(id).await;
+
         let (remote_storage, mirrors, damage) = join3(
             self.remote_storage_of(id),
             self.mirrors_of(id),
@@ -513,6 +517,16 @@ impl Admin {
             value(&answers.configs, ROLES).is_some_and(|roles| roles.contains("controller"));
 
         Ok(())
+    }
+
+    /// Whether a broker has APIs of Dohle, but lacks one that has come with 0.4.0. It takes no request.
+    async fn is_too_old(&self, id: i32) -> bool {
+        let cluster = self.cluster.operation("apiVersions");
+        let route = Route::Node(id);
+        let of_dohle = cluster.version_of::<DescribeLagRequest>(route).await;
+        let of_previous_release = cluster.version_of::<DescribeTopicRulesRequest>(route).await;
+
+        of_dohle.is_ok() && matches!(of_previous_release, Err(ClientError::Unsupported(_)))
     }
 
     async fn examine_partitions(

@@ -445,6 +445,7 @@ impl ClusterHealth {
                 path: it.path.clone(),
             }));
 
+            findings.extend(state.is_too_old.then_some(Finding::BrokerTooOld(broker)));
             findings.extend(state.failure.iter().map(|error| Finding::ReportMissing {
                 broker,
                 reason: error.message(),

@@ -78,6 +78,7 @@ finding_codes! {
     BrokerDown = "broker-down", Warning, FailsAndWaits;
     BrokerUnreachable = "broker-unreachable", Unknown, FailsAndWaits;
     BrokerReportMissing = "broker-report-missing", Unknown, FailsAndWaits;
+    BrokerTooOld = "broker-too-old", Warning, Fails;
     LogDirectoryFailed = "log-directory-failed", Warning, FailsAndWaits;
     DiskAlmostFull = "disk-almost-full", Critical, FailsAndWaits;
     NoActiveController = "no-active-controller", Critical, FailsAndWaits;
