@@ -130,10 +130,7 @@ impl Stage<'_> {
     /// The clients or the replicas do not recover in time, or the program was told to end.
     pub(crate) fn play(&mut self, kind: Kind, program: &Program) -> Result<()> {
         self.wait_until_in_sync(Instant::now())?;
-
-        // A client that has just started is first served from its backlog, whose age would count as a pause.
-        self.wait_until_all_are_served()?;
-        self.wait_until_all_are_served()?;
+        self.wait_until_backlogs_are_read()?;
 
         match kind {
             Kind::Kill => self.kill(),
@@ -382,6 +379,13 @@ impl Stage<'_> {
     /// Waits until every client is served in every partition, with a record sent from now on.
     fn wait_until_all_are_served(&mut self) -> Result<()> {
         self.wait_for_service(&self.incident_of_all())
+    }
+
+    /// A client that has just started is first served from its backlog, whose age would count as a pause. The first
+    /// wait ends when all have begun to read, and the second when all have read what was sent until then.
+    fn wait_until_backlogs_are_read(&mut self) -> Result<()> {
+        self.wait_until_all_are_served()?;
+        self.wait_until_all_are_served()
     }
 
     fn wait_for_service(&mut self, incident: &Incident) -> Result<()> {

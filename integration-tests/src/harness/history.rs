@@ -192,8 +192,10 @@ impl History {
 
     /// Checks that this has the values of `original`, as far as both go.
     pub(super) fn check_copy_of(&self, original: &Self) -> Result<()> {
-        for (copy, original) in self.records.iter().zip(&original.records) {
-            let (copy, original) = (&copy.claim, &original.claim);
+        let copies = self.records.iter().map(|record| &record.claim);
+        let originals = original.records.iter().map(|record| &record.claim);
+
+        for (copy, original) in copies.zip(originals) {
             ensure!(
                 copy.number == original.number && copy.checksum == original.checksum,
                 "lost: there is {copy:?} instead of a copy of {original:?}"
