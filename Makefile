@@ -35,7 +35,7 @@ else
 $(error ARCH must be aarch64, or that of this machine)
 endif
 
-# The broker that `make run` starts and that tests use.
+# The broker that `make run` starts, and that all tests use except those of a short `make test`.
 DOHLE := $(CARGO_TARGET_DIR)/quick/dohle
 # Cargo enables the features of dependencies that the selected packages ask for, so all builds of these two programs select both.
 BUILD := cargo build --profile quick --locked --package dohle --package dohle-bench
@@ -142,8 +142,9 @@ compile-release: setup
 compile-tests: setup-clients
 	scripts/test --no-run
 
-test: setup-clients quick ## Every day: Run the tests, with librdkafka and the newest Java client (LONG=1 adds the long tests, FAMILIES=all also the other clients; FILTER=name)
-	DOHLE_BIN="$${DOHLE_BIN:-$(DOHLE)}" $(SELECTION) scripts/test $(FILTER)
+test: setup-clients ## Every day: Run the tests, with librdkafka and the newest Java client (LONG=1 adds the long tests, FAMILIES=all also the other clients; FILTER=name)
+	@$(SELECTION) scripts/test --is-short $(FILTER) || $(MAKE) --no-print-directory quick
+	$(SELECTION) scripts/test $(FILTER)
 
 test-checked: setup-clients ## More tests: Run the tests with a broker and tools that check for overflows and debug assertions (FILTER, LONG, FAMILIES)
 	DOHLE_BIN="$(CARGO_TARGET_DIR)/debug/dohle" $(SELECTION) scripts/test $(FILTER)
