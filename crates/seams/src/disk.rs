@@ -14,6 +14,9 @@ use rustix::io::Errno;
 
 use crate::without_path;
 
+/// The unit of reads and writes that bypass the page cache.
+pub(crate) const PAGE_BYTES: usize = 4096;
+
 /// How to open a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenMode {
@@ -94,6 +97,21 @@ pub trait DiskFile: Send + Sync + Debug {
     /// # Errors
     /// Returns the disk's error, for example `StorageFull`.
     fn write_vectored_at(&self, parts: &[io::IoSlice<'_>], position: u64) -> io::Result<()>;
+
+    /// Writes `bytes`, and zeros up to the next multiple of 4 KiB, of which `position` must be one, too. This leaves
+    /// the page cache as it is if the file system can, and makes nothing durable. Afterwards, no method may read
+    /// through this handle.
+    ///
+    /// # Errors
+    /// Returns the disk's error, for example `StorageFull`.
+    fn write_blocks(&self, bytes: &[u8], position: u64) -> io::Result<()> {
+        let zeros = [0; PAGE_BYTES];
+        let padding = &zeros[..bytes.len().next_multiple_of(PAGE_BYTES) - bytes.len()];
+        self.write_vectored_at(
+            &[io::IoSlice::new(bytes), io::IoSlice::new(padding)],
+            position,
+        )
+    }
 
     /// Reads `buffer.len()` bytes starting at `position`, or fewer at the end of the file.
     ///

@@ -22,7 +22,9 @@ use rustix::fs::FlockOperation;
 
 pub use self::owners::inherit_owners;
 pub use self::thread_pool::ThreadPool;
-use crate::disk::{DirectoryEntry, Disk, DiskFile, DiskLock, DiskSpace, FileFacts, OpenMode};
+use crate::disk::{
+    DirectoryEntry, Disk, DiskFile, DiskLock, DiskSpace, FileFacts, OpenMode, PAGE_BYTES,
+};
 use crate::{Environment, NamingDisk, Randomness, WallClock, os};
 
 impl Environment {
@@ -111,6 +113,21 @@ impl DiskFile for LiveFile {
         }
 
         Ok(())
+    }
+
+    fn write_blocks(&self, bytes: &[u8], position: u64) -> io::Result<()> {
+        let mut memory = Vec::new();
+        let pages = aligned_pages(&mut memory, bytes.len());
+        pages[..bytes.len()].copy_from_slice(bytes);
+
+        match os::bypass_cache(&self.0, true).and_then(|()| self.0.write_all_at(pages, position)) {
+            // The file system does not support this, or has larger blocks.
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+                os::bypass_cache(&self.0, false)?;
+                self.0.write_all_at(pages, position)
+            }
+            written => written,
+        }
     }
 
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
@@ -206,15 +223,20 @@ impl DiskFile for LiveFile {
     }
 }
 
-/// Reads whole pages into aligned memory, as `O_DIRECT` demands, and copies the requested part.
-fn read_aligned(file: &fs::File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-    const PAGE_BYTES: usize = 4096;
+/// Returns zeroed whole pages for `size_bytes` within `memory`, aligned as `O_DIRECT` demands.
+fn aligned_pages(memory: &mut Vec<u8>, size_bytes: usize) -> &mut [u8] {
+    let size_bytes = size_bytes.next_multiple_of(PAGE_BYTES);
+    *memory = vec![0; size_bytes + PAGE_BYTES];
 
-    let skipped = (position % PAGE_BYTES as u64) as usize;
-    let size = (skipped + buffer.len()).next_multiple_of(PAGE_BYTES);
-    let mut memory = vec![0; size + PAGE_BYTES];
     let start = memory.as_ptr().align_offset(PAGE_BYTES);
-    let pages = &mut memory[start..start + size];
+    &mut memory[start..start + size_bytes]
+}
+
+/// Reads whole pages, and copies the requested part.
+fn read_aligned(file: &fs::File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+    let skipped = (position % PAGE_BYTES as u64) as usize;
+    let mut memory = Vec::new();
+    let pages = aligned_pages(&mut memory, skipped + buffer.len());
 
     // Only the end of the file interrupts a read within a page.
     let read_pages = |rest: &mut [u8], at: u64| {

@@ -166,6 +166,10 @@ impl DiskFile for NamedFile {
         named(&self.path, self.file.write_vectored_at(parts, position))
     }
 
+    fn write_blocks(&self, bytes: &[u8], position: u64) -> io::Result<()> {
+        named(&self.path, self.file.write_blocks(bytes, position))
+    }
+
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         named(&self.path, self.file.read_at(buffer, position))
     }

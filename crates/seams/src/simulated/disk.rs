@@ -1,6 +1,6 @@
 //! An in-memory disk that simulates the worst behavior of a real one. A power loss keeps a seeded prefix of the data
-//! written since the last sync, with the last write torn. Names in a folder that was not synced may revert to the old
-//! ones.
+//! written since the last sync, with the last write torn, or any of its sectors. Names in a folder that was not synced may
+//! revert to the old ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
@@ -20,6 +20,8 @@ use crate::disk::{DirectoryEntry, Disk, DiskFile, DiskLock, DiskSpace, FileFacts
 
 /// The reported size of a disk without a limit.
 const TOTAL_BYTES: u64 = 1 << 40;
+/// What a disk writes as a whole or not at all.
+const SECTOR_BYTES: usize = 512;
 
 /// An unsynced change to a file.
 #[derive(Clone, Debug)]
@@ -193,6 +195,17 @@ impl SimulatedDisk {
     /// Simulates a power loss. Unsynced data is lost from a seeded point on, and the write at that point is torn.
     /// Unsynced names may be lost, locks are released, and open files are no longer usable.
     pub fn power_loss(&self) {
+        self.lose_power(Self::keep_prefix);
+    }
+
+    /// Like [`Self::power_loss`], but each unsynced sector and the size of each file may survive or not, because the
+    /// kernel writes them in any order.
+    pub fn power_loss_in_any_order(&self) {
+        self.lose_power(Self::keep_sectors);
+    }
+
+    /// `surviving` returns what is left of a file.
+    fn lose_power(&self, surviving: fn(&Self, &Inode) -> Content) {
         let mut state = self.state.lock();
         state.life += 1;
         state.locks.clear();
@@ -219,25 +232,48 @@ impl SimulatedDisk {
 
         for inode in state.files.values() {
             let mut inode = inode.lock();
-            let changes = std::mem::take(&mut inode.changes);
-            let mut content = std::mem::take(&mut inode.durable);
-            let kept = usize::try_from(self.randomness.next()).unwrap_or(0) % (changes.len() + 1);
-            for change in &changes[..kept] {
-                change.apply(&mut content);
-            }
+            let content = surviving(self, &inode);
 
-            if let Some(Change::Write { position, bytes }) = changes.get(kept) {
-                let torn = usize::try_from(self.randomness.next()).unwrap_or(0) % (bytes.len() + 1);
-                Change::Write {
-                    position: *position,
-                    bytes: bytes[..torn].to_vec(),
-                }
-                .apply(&mut content);
-            }
-
+            inode.changes.clear();
             inode.content = content.clone();
             inode.durable = content;
         }
+    }
+
+    fn number_below(&self, bound: usize) -> usize {
+        usize::try_from(self.randomness.next()).unwrap_or(0) % bound
+    }
+
+    fn keep_prefix(&self, inode: &Inode) -> Content {
+        let mut content = inode.durable.clone();
+        let kept = self.number_below(inode.changes.len() + 1);
+        for change in &inode.changes[..kept] {
+            change.apply(&mut content);
+        }
+
+        if let Some(Change::Write { position, bytes }) = inode.changes.get(kept) {
+            let torn = Change::Write {
+                position: *position,
+                bytes: bytes[..self.number_below(bytes.len() + 1)].to_vec(),
+            };
+            torn.apply(&mut content);
+        }
+
+        content
+    }
+
+    fn keep_sectors(&self, inode: &Inode) -> Content {
+        let versions = [&inode.durable, &inode.content];
+        let size = versions[self.number_below(2)].size;
+
+        let written_bytes = versions[0].blocks.len().max(versions[1].blocks.len());
+
+        let mut blocks = vec![0; size.min(written_bytes)];
+        for (index, sector) in blocks.chunks_mut(SECTOR_BYTES).enumerate() {
+            versions[self.number_below(2)].read(sector, index * SECTOR_BYTES);
+        }
+
+        Content { blocks, size }
     }
 
     /// Returns a disk with the present content of this one, as a snapshot of a virtual machine has it.
@@ -765,6 +801,27 @@ mod tests {
                 "seed {seed}: {bytes:?}"
             );
         }
+    }
+
+    #[test]
+    fn power_loss_in_any_order_can_keep_a_later_sector_without_an_earlier_one() {
+        let mut outcomes = BTreeSet::new();
+        for seed in 0..100 {
+            let disk = SimulatedDisk::new(seed);
+            disk.create_directories(Path::new("/d")).unwrap();
+            disk.replace_file(Path::new("/d/f"), &[1; 2 * SECTOR_BYTES])
+                .unwrap();
+
+            let file = disk.open(Path::new("/d/f"), OpenMode::ReadWrite).unwrap();
+            file.write_vectored_at(&[IoSlice::new(&[2; 2 * SECTOR_BYTES])], 0)
+                .unwrap();
+            disk.power_loss_in_any_order();
+
+            let bytes = disk.read_to_end(Path::new("/d/f")).unwrap();
+            outcomes.insert([bytes[0], bytes[SECTOR_BYTES]]);
+        }
+
+        assert_eq!(outcomes, [[1, 1], [1, 2], [2, 1], [2, 2]].into());
     }
 
     #[test]
