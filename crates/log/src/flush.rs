@@ -24,6 +24,9 @@ pub struct FlushWork {
 pub struct FlushResult {
     pub(crate) end_offset: Offset,
     pub(crate) sealed: Vec<Arc<Segment>>,
+    pub(crate) active: Arc<Segment>,
+    /// The size of the active segment when the flush started.
+    pub(crate) active_bytes: u64,
     /// The log's number of truncations when the flush started.
     pub(crate) truncations: u16,
 }

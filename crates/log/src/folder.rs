@@ -60,6 +60,11 @@ impl FileRole {
     }
 }
 
+/// Returns the path of the file with this base offset and suffix in a partition's folder.
+pub(crate) fn segment_file(folder: &Path, base_offset: Offset, suffix: &str) -> PathBuf {
+    folder.join(format!("{:020}.{suffix}", base_offset.0))
+}
+
 /// The folder of a partition's log, `TOPIC-P/`.
 #[derive(Debug)]
 pub(crate) struct Folder {
@@ -71,7 +76,7 @@ pub(crate) struct Folder {
 impl Folder {
     /// Returns the path of the file with this base offset and suffix.
     pub(crate) fn file(&self, base_offset: Offset, suffix: &str) -> PathBuf {
-        self.path.join(format!("{:020}.{suffix}", base_offset.0))
+        segment_file(&self.path, base_offset, suffix)
     }
 
     /// Returns the path of the file with this base offset, suffix and role.

@@ -10,7 +10,8 @@
 //! a file, which the caller can send without copying it.
 //!
 //! The batch is durable once the [`FlushWork`] of [`PartitionLog::flush_work`] has run, and
-//! [`PartitionLog::on_flushed`] then advances the durable end and the recovery point. After a crash,
+//! [`PartitionLog::on_flushed`] then advances the durable end and the recovery point. A small batch can instead
+//! become durable in the [`Journal`] of its log directory. After a crash, [`LogDirectory::open`] replays that, and
 //! [`PartitionLog::open`] verifies the batches from the recovery point on.
 //!
 //! # Damage
@@ -43,6 +44,7 @@ mod flush;
 mod folder;
 mod following;
 mod gaps;
+mod journal;
 mod judge;
 mod leader_epochs;
 mod log_reader;
@@ -81,6 +83,10 @@ pub use error::{AppendError, LogError, ReadError};
 pub use flush::{FlushResult, FlushWork};
 pub use following::FollowError;
 pub use gaps::{batch_headers, has_gap, shows_compaction};
+pub use journal::{
+    GROUP_RECORD_BYTES_MAX, Journal, JournalCheckpoint, JournalWrite, LogKey, LogTail,
+    SyncedCheckpoint,
+};
 pub use judge::{BatchDamage, JudgedBatch, Verdict, judge_batches, judge_headers};
 pub use log_reader::{BatchQuery, ListedBatch, LogReader, LogSlice};
 pub use open_options::OpenOptions;

@@ -503,26 +503,38 @@ impl PartitionLog {
         self.unflushed_records = 0;
 
         let names_changed = std::mem::take(&mut self.names_changed) || epochs_replaced;
+        if names_changed {
+            // The journal can no longer see that they are not synced.
+            active.durable_bytes.require_flush();
+        }
+
         FlushWork {
             files,
             folder: names_changed.then(|| Arc::clone(&self.folder)),
             flushed: FlushResult {
                 end_offset,
                 sealed,
+                active: Arc::clone(active),
+                active_bytes: active.size_bytes(),
                 truncations: self.truncations,
             },
         }
     }
 
-    /// Advances the durable end and the recovery point after a flush.
-    pub fn on_flushed(&mut self, flushed: FlushResult) {
+    /// Advances the durable end and the recovery point after a flush. Returns false if the flush does not count,
+    /// because the log was truncated meanwhile.
+    pub fn on_flushed(&mut self, flushed: FlushResult) -> bool {
         if flushed.truncations != self.truncations {
             // The offsets may belong to other records by now, which the flush did not cover.
             self.unflushed_records = self.unflushed_records.max(1);
-            return;
+            return false;
         }
 
         self.reader.durability.on_synced(flushed.end_offset);
+        flushed
+            .active
+            .durable_bytes
+            .on_flushed(flushed.active_bytes);
         self.has_flushed = true;
 
         for segment in &flushed.sealed {
@@ -531,6 +543,8 @@ impl PartitionLog {
         if !flushed.sealed.is_empty() {
             self.note_synced_segments();
         }
+
+        true
     }
 
     /// Prepares another attempt after a flush that did not run to its end.
@@ -610,8 +624,10 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Closes the file that is kept open for appends. Another append would open it again.
+    /// Closes the file that is kept open for appends. Another append would open it again. The journal refuses a tail
+    /// that still waits, because a new log may take the place of this one.
     pub fn release_file(&self) {
+        self.reader.durability.on_departure();
         drop(self.active().release_file());
     }
 

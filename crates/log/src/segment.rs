@@ -27,6 +27,7 @@ use parking_lot::RwLock;
 use self::newest_time::IndexedTime;
 pub(crate) use self::recovery::RecoveryResult;
 pub(crate) use self::scan::{CorruptRange, Found, SegmentScan, damage_error, epochs_around};
+use crate::durability::DurableBytes;
 use crate::folder::{COMPACTED_SUFFIXES, FileRole, Folder};
 use crate::segment::index::SegmentIndex;
 use crate::segment::transaction_index::{AbortedTransaction, TransactionIndex};
@@ -126,6 +127,7 @@ pub(crate) struct Segment {
     created_ms: i64,
     /// Whether the segment is sealed and fully durable, including the indexes.
     durable: AtomicBool,
+    pub(crate) durable_bytes: DurableBytes,
     /// The [`FileRole`]. Changes only under the lock of `inner`, so that no reader opens a file during a renaming.
     role: AtomicU8,
     inner: RwLock<Inner>,
@@ -173,6 +175,7 @@ impl Segment {
             next_offset: AtomicI64::new(base_offset.0),
             created_ms: now_ms,
             durable: AtomicBool::new(false),
+            durable_bytes: DurableBytes::default(),
             role: AtomicU8::new(FileRole::Current.code()),
             inner: RwLock::new(Inner {
                 handle: Handle::OnDemand(None),

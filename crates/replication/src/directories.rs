@@ -1,11 +1,12 @@
-//! The lowest floor: one log directory, with its threads, its free space, its checkpoint files, and the folders that
-//! it sets aside or deletes. It knows no partition.
+//! The lowest floor: one log directory, with its threads, its free space, its journal, its checkpoint files, and the
+//! folders that it sets aside or deletes. It knows no partition.
 
 pub(crate) mod deleting;
 pub(crate) mod directory_pools;
 pub(crate) mod disk_reserve;
 pub(crate) mod folders;
 pub(crate) mod hosted_directory;
+pub(crate) mod journaling;
 pub(crate) mod set_aside;
 pub(crate) mod spare_space;
 

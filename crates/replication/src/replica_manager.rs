@@ -135,7 +135,7 @@ impl ReplicaManager {
                 directory,
                 options.reserve_bytes_max,
                 failures.clone(),
-                &*environment.offload,
+                &environment,
             )
         };
         let directories = options.directories.into_iter().map(host).collect();

@@ -7,6 +7,7 @@ mod floors;
 mod full_disk;
 mod hosting;
 mod idle_partitions;
+mod journal;
 mod leadership;
 mod manager;
 mod producer_budget;
@@ -119,7 +120,7 @@ pub(crate) fn open(
 
     let high_watermark = log_directory.high_watermark(&topic_partition());
 
-    let directory = HostedDirectory::new(log_directory, u64::MAX, sender, &*environment.offload);
+    let directory = HostedDirectory::new(log_directory, u64::MAX, sender, &environment);
     let shared = SharedState::new(Arc::new(environment.clone()), vec![Arc::clone(&directory)]);
 
     let opened = OpenedLog {

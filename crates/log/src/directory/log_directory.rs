@@ -19,6 +19,7 @@ use crate::directory::move_record::MoveRecord;
 use crate::directory::partition_metadata::{self, PartitionMetadata};
 use crate::error::LogError;
 use crate::folder::base_offset_of;
+use crate::journal::{self, Journal};
 
 pub(crate) const META_PROPERTIES: &str = "meta.properties";
 pub(crate) const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
@@ -153,6 +154,7 @@ pub struct LogDirectory {
     /// Whether the high watermarks are written with the entry that says that the files `segment-checkpoint` are
     /// current.
     vouches_for_segments: AtomicBool,
+    journal: Journal,
     _lock: Mutex<Box<dyn DiskLock>>,
 }
 
@@ -266,8 +268,8 @@ impl LogDirectory {
         disk.replace_file(&file, text.as_bytes()).map_err(storage)
     }
 
-    /// Locks and opens a directory. The clean shutdown marker is kept until [`Self::forget_clean_shutdown`], so that a
-    /// process that exits before opening a log leaves the directory unchanged.
+    /// Locks and opens a directory, and replays its journal after a crash. The clean shutdown marker is kept until
+    /// [`Self::forget_clean_shutdown`], so that a process that exits before opening a log changes nothing else.
     ///
     /// # Errors
     /// See [`LogDirectoryError`].
@@ -320,6 +322,9 @@ impl LogDirectory {
         };
 
         let had_current_segments = high_watermarks.remove(&current_segments_mark()).is_some();
+
+        let has_journal_mark = high_watermarks.remove(&journal_mark()).is_some();
+        journal::replay(&*disk, path, has_journal_mark).map_err(storage)?;
 
         let files = [RECOVERY_POINTS, LOG_START_OFFSETS].map(|name| path.join(name));
         let copies = match high_watermarks.remove(&checkpoint_copies::mark()) {
@@ -379,6 +384,7 @@ impl LogDirectory {
             check_progress: Mutex::new(CheckProgress::read(&*disk, path).map_err(storage)?),
             had_current_segments,
             vouches_for_segments: AtomicBool::new(had_current_segments),
+            journal: Journal::new(Arc::clone(&disk), path, has_journal_mark),
             _lock: Mutex::new(lock),
             disk,
         })
@@ -394,6 +400,12 @@ impl LogDirectory {
     #[must_use]
     pub fn meta(&self) -> &MetaProperties {
         &self.meta
+    }
+
+    /// Returns the journal.
+    #[must_use]
+    pub fn journal(&self) -> &Journal {
+        &self.journal
     }
 
     /// Whether all logs in the directory were closed cleanly.
@@ -786,7 +798,11 @@ impl LogDirectory {
         if self.vouches_for_segments.load(Ordering::Relaxed) {
             entries.extend(lines([(&current_segments_mark(), &Offset(0))]));
         }
-        self.write(&self.path.join(HIGH_WATERMARKS), &entries)
+        entries.extend(lines([(&journal_mark(), &Offset(0))]));
+
+        self.write(&self.path.join(HIGH_WATERMARKS), &entries)?;
+        self.journal.on_marked();
+        Ok(())
     }
 
     fn write_with_copy(&self, name: &str, offsets: &[(TopicPartition, Offset)]) -> io::Result<()> {
@@ -816,11 +832,13 @@ impl LogDirectory {
         }
     }
 
-    /// Writes the clean shutdown marker. Must be the last write. Blocks.
+    /// Empties the journal, and writes the clean shutdown marker. Must be the last write. Blocks.
     ///
     /// # Errors
     /// Returns the disk's error.
     pub fn mark_clean_shutdown(&self, broker_epoch: i64) -> io::Result<()> {
+        self.journal.empty()?;
+
         let mark = serde_json::to_vec(&CleanShutdown {
             version: 0,
             broker_epoch,
@@ -837,6 +855,15 @@ impl LogDirectory {
 fn current_segments_mark() -> TopicPartition {
     TopicPartition {
         topic: "dohle:segments".into(),
+        partition: PartitionIndex(0),
+    }
+}
+
+/// The entry among the high watermarks that says that no program without a journal has used the logs since. Release
+/// 0.4.0 drops it at its start, and Apache Kafka with its first checkpoint.
+pub(crate) fn journal_mark() -> TopicPartition {
+    TopicPartition {
+        topic: "dohle:journal".into(),
         partition: PartitionIndex(0),
     }
 }

@@ -394,6 +394,8 @@ impl Segment {
 
     /// Removes everything from `offset` on, which is a result of [`Self::end_before`]. The segment must be unsealed.
     pub(crate) fn truncate_to(&self, offset: Offset) -> io::Result<()> {
+        self.durable_bytes.require_flush();
+
         let first_batch = self
             .find(offset, Waiting::ForDisk)?
             .map(|batch| (batch.position, batch.base_offset));

@@ -10,10 +10,11 @@ use dohle_seams::Disk;
 use super::{CheckContext, Finding, StoredLog, StoredLogs};
 use crate::directory::log_directory::{
     CLEAN_SHUTDOWN, CLEANED_ENDS, CleanShutdown, HIGH_WATERMARKS, LOG_START_OFFSETS, LogDirectory,
-    LogDirectoryError, META_PROPERTIES, Offsets, RECOVERY_POINTS, is_partition_folder, lock,
-    parse_partition, read_offsets,
+    LogDirectoryError, META_PROPERTIES, Offsets, RECOVERY_POINTS, is_partition_folder,
+    journal_mark, lock, parse_partition, read_offsets,
 };
 use crate::folder::base_offset_of;
+use crate::journal;
 
 /// What the checkpoints of a log directory say, and whether it is in use.
 #[derive(Default)]
@@ -155,7 +156,24 @@ impl Directory {
 
         let again = "compacted logs are compacted from their start again";
         directory.cleaned_ends = directory.read_checkpoint(disk, path, CLEANED_ENDS, again);
+
+        if !directory.is_running && directory.high_watermarks.contains_key(&journal_mark()) {
+            directory.check_journal(disk, path);
+        }
+
         Ok(directory)
+    }
+
+    fn check_journal(&mut self, disk: &dyn Disk, path: &Path) {
+        match journal::is_needed(disk, path) {
+            Ok(false) => {}
+            Ok(true) => self.findings.push(Finding::new(
+                path,
+                "segments lack records that the journal has, as after a power cut",
+                "the next start restores them. Change nothing until then, and verify again afterwards",
+            )),
+            Err(error) => self.findings.push(unreadable(path, &error)),
+        }
     }
 
     fn read_clean_shutdown(&mut self, disk: &dyn Disk, path: &Path) {

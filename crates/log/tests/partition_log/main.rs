@@ -7,6 +7,7 @@ mod cutting;
 mod damage;
 mod files;
 mod gaps;
+mod journal;
 mod judge;
 mod listing;
 mod lives;

@@ -30,6 +30,8 @@ pub struct DirectoryPools {
     pub appends: Arc<dyn Offload>,
     /// Makes appended records durable, for producers and leaders that wait for this.
     pub flushes: Arc<dyn Offload>,
+    /// Writes the journal. Its one thread serves all partitions at once.
+    pub journal: Arc<dyn Offload>,
     /// Runs the writeback of appended records. Nobody waits for this.
     pub writebacks: Arc<dyn Offload>,
     /// Loads records for consumers. They may ask for any amount of old ones.
@@ -113,6 +115,7 @@ impl DirectoryPools {
         Self {
             appends: offload.pool("appends", THREADS_MAX),
             flushes: offload.pool("flushes", THREADS_MAX),
+            journal: offload.pool("journal", 1),
             writebacks: offload.pool("writebacks", WRITEBACK_THREADS_MAX),
             fetches: offload.pool("fetches", THREADS_MAX),
             reads: offload.pool("reads", THREADS_MAX),

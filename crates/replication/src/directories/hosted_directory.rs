@@ -9,13 +9,14 @@ use std::time::Duration;
 
 use dohle_log::LogDirectory;
 use dohle_model::{DirectoryId, Offset, TopicPartition};
-use dohle_seams::{DiskProgress, Fault, Offload, Operation, with_path};
+use dohle_seams::{DiskProgress, Environment, Fault, Operation, Randomness, with_path};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::directories::directory_pools::DirectoryPools;
 use crate::directories::disk_reserve::DiskReserve;
+use crate::directories::journaling::JournalQueue;
 use crate::directories::set_aside::SetAsideRecords;
 
 /// While a shortage of space, open files or memory lasts, it is logged this often.
@@ -80,6 +81,8 @@ pub(crate) fn is_no_space(error: &io::Error) -> bool {
 pub struct HostedDirectory {
     log_directory: LogDirectory,
     pools: DirectoryPools,
+    journal_queue: JournalQueue,
+    randomness: Arc<dyn Randomness>,
     failure: OnceLock<Arc<str>>,
     /// Counts the changes of what works here, for the tasks that react to them: this directory has failed, or a
     /// replica can no longer be served from it, or can be served again.
@@ -105,11 +108,13 @@ impl HostedDirectory {
         log_directory: LogDirectory,
         reserve_bytes_max: u64,
         changes: watch::Sender<usize>,
-        offload: &dyn Offload,
+        environment: &Environment,
     ) -> Arc<Self> {
         Arc::new(Self {
             log_directory,
-            pools: DirectoryPools::new(offload),
+            pools: DirectoryPools::new(&*environment.offload),
+            journal_queue: JournalQueue::default(),
+            randomness: Arc::clone(&environment.randomness),
             failure: OnceLock::new(),
             changes,
             high_watermarks_moved: AtomicBool::new(false),
@@ -171,6 +176,14 @@ impl HostedDirectory {
         let mut changes = self.changes.subscribe();
         // The channel cannot end, because the sender is here.
         let _ = changes.wait_for(|_| self.failure().is_some()).await;
+    }
+
+    pub(super) fn journal_queue(&self) -> &JournalQueue {
+        &self.journal_queue
+    }
+
+    pub(super) fn randomness(&self) -> &dyn Randomness {
+        &*self.randomness
     }
 
     pub(crate) fn reserve(&self) -> &DiskReserve {

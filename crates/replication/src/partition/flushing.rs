@@ -8,6 +8,9 @@
 //! of this broker: records that a follower has copied must be flushed before they count as replicated, and also before
 //! a leader commits them if this broker leads meanwhile. Truncation ends it for the records that it removes.
 //!
+//! Few records become durable in the journal of the log directory, which serves all its partitions with one write.
+//! Everything else takes a flush of the log.
+//!
 //! A partition has at most one flush that is running or queued, so that a slow disk does not take all threads for
 //! blocking work. Records written meanwhile share the next flush.
 
@@ -21,6 +24,7 @@ use dohle_seams::{Fault, OffloadExt};
 use parking_lot::Mutex;
 
 use crate::directories::SHORTAGE_DELAY;
+use crate::directories::journaling::JournalWaiter;
 use crate::partition::Partition;
 
 /// No offset of a record reaches this.
@@ -90,9 +94,11 @@ impl Flushes {
         end.min(self.0.lock().held_from)
     }
 
-    /// Applies that everything before `end` is on disk. Returns whether this settles any records.
-    fn on_durable(&self, end: Offset) -> bool {
+    /// Applies the durable end. Returns whether this settles any records. It is read under the lock, because a
+    /// truncation lowers it before other records are held at the same offsets.
+    fn on_durable(&self, durable_end: impl FnOnce() -> Offset) -> bool {
         let mut state = self.0.lock();
+        let end = durable_end();
         if !state.requires_flush() || end <= state.held_from {
             return false;
         }
@@ -130,7 +136,7 @@ impl Flushes {
     /// The flush has ended. Returns whether another one has to follow, which then counts as queued.
     fn end(&self) -> bool {
         let mut state = self.0.lock();
-        state.is_scheduled = state.is_wanted || state.requires_flush();
+        state.is_scheduled = state.is_wanted;
         state.is_scheduled
     }
 }
@@ -157,13 +163,19 @@ impl Partition {
         })?;
 
         let was_requested = self.reader().unflushed_offset().is_some();
-        let has_settled = self.with_open_log(|log| {
-            log.on_flushed(flushed);
-            // Under the log's lock, so that no truncation comes in between.
-            self.flushes.on_durable(self.reader().durable_end())
-        });
+        match self.with_open_log(|log| log.on_flushed(flushed)) {
+            Some(true) => self.settle(was_requested),
+            // The log was truncated meanwhile, and the records before that point may still wait.
+            Some(false) => self.flush_in_background(),
+            None => {}
+        }
 
-        if has_settled == Some(true) {
+        Ok(())
+    }
+
+    /// Releases what has waited for the durable end. `is_awaited` says that a coordinator may be among that.
+    fn settle(&self, is_awaited: bool) {
+        if self.flushes.on_durable(|| self.reader().durable_end()) {
             match self.advance_high_watermark() {
                 Some(progress) => self.appends.complete(&progress),
                 // The fetcher waits for this before it reports the records to the leader.
@@ -171,11 +183,9 @@ impl Partition {
             }
         }
 
-        if was_requested {
+        if is_awaited {
             self.wake_watchers();
         }
-
-        Ok(())
     }
 
     /// Runs [`Self::flush_log`] on a thread of the log directory.
@@ -232,7 +242,7 @@ impl Partition {
             self.flushes.end_writing(unflushed);
         }
 
-        if log.take_rolled() || needs_flush {
+        if log.take_rolled() || (needs_flush && !send_to_journal(self, log)) {
             self.flush_in_background();
         }
         write_back_in_background(self, log);
@@ -246,6 +256,31 @@ impl Partition {
         // After a failed flush, the partition is closed and nothing settles any more.
         !self.is_closed() && self.flushes.settled_end(end) < end
     }
+}
+
+impl JournalWaiter for Partition {
+    fn on_journaled(&self) {
+        self.settle(self.reader().flush_offset() > Offset(0));
+    }
+
+    fn on_journal_refused(&self) {
+        self.flush_in_background();
+    }
+}
+
+/// Hands the records that are not durable to the journal. Returns false if they need a flush instead.
+fn send_to_journal(partition: &Partition, log: &mut PartitionLog) -> bool {
+    let directory = partition.directory();
+    if !directory.log_directory().journal().is_ready() {
+        return false;
+    }
+
+    let Some(tail) = log.journal_tail(partition.topic_id()) else {
+        return false;
+    };
+
+    directory.journal(tail, partition.this.clone());
+    true
 }
 
 /// The one flush of a partition that is queued or running. It goes on for as long as further ones are wanted.
@@ -272,7 +307,7 @@ impl BackgroundFlush {
             }
             // Others may use the thread before the next one. Any other error has closed the partition.
             _ => {
-                // A flush covers nothing if the log was truncated meanwhile.
+                // A coordinator may have asked for later records meanwhile.
                 if partition.reader().unflushed_offset().is_some() {
                     partition.flushes.request();
                 }
@@ -335,9 +370,9 @@ mod tests {
         hold(&flushes, 50, 60);
         hold(&flushes, 60, 80);
         assert_eq!(settled_of_100(&flushes), 50);
-        assert!(!flushes.on_durable(Offset(40)) && flushes.on_durable(Offset(60)));
+        assert!(!flushes.on_durable(|| Offset(40)) && flushes.on_durable(|| Offset(60)));
         assert_eq!(settled_of_100(&flushes), 60);
-        assert!(flushes.on_durable(Offset(80)));
+        assert!(flushes.on_durable(|| Offset(80)));
         assert_eq!(
             settled_of_100(&flushes),
             100,
@@ -351,7 +386,7 @@ mod tests {
         hold(&flushes, 50, 80);
         flushes.on_truncated(Offset(70));
         assert_eq!(settled_of_100(&flushes), 50);
-        assert!(flushes.on_durable(Offset(70)));
+        assert!(flushes.on_durable(|| Offset(70)));
 
         hold(&flushes, 70, 90);
         flushes.on_truncated(Offset(70));

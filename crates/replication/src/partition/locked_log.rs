@@ -1,5 +1,6 @@
 //! The log of a partition while it is locked, and what happens when the lock is released.
 
+use std::io;
 use std::ops::{Deref, DerefMut};
 
 use dohle_log::PartitionLog;
@@ -54,6 +55,13 @@ impl<'a> LockedLog<'a> {
             Ok(Movement::Unmoved) => {}
             Err(violation) => self.partition.fail_check(&violation),
         }
+    }
+
+    /// See [`PartitionLog::leave_journal`]. Blocks.
+    pub(super) fn leave_own_journal(&mut self) -> io::Result<()> {
+        let partition = self.partition;
+        let journal = partition.directory().log_directory().journal();
+        self.leave_journal(journal, partition.topic_id())
     }
 
     /// Notes that offsets may get other records, so that the checkpoints must not vouch for them any more.

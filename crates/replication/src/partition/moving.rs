@@ -1,6 +1,7 @@
 //! The steps of a move to another log directory that need the log. The module `directory_moves` decides when, copies
 //! the files, and renames the folders.
 
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -67,6 +68,11 @@ impl PausedLog<'_> {
     /// See [`PartitionLog::copy_source`](dohle_log::PartitionLog::copy_source).
     pub(crate) fn copy_source(&self, now_ms: i64) -> CopySource {
         self.0.copy_source(now_ms)
+    }
+
+    /// Makes sure that the journal of the present log directory neither has nor gets records of the log. Blocks.
+    pub(crate) fn leave_journal(&mut self) -> io::Result<()> {
+        self.0.leave_own_journal()
     }
 
     /// See [`PartitionLog::complete_copy`](dohle_log::PartitionLog::complete_copy).

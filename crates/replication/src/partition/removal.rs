@@ -129,6 +129,21 @@ impl Removal<'_> {
             Self::MirrorRestart { .. } => "mirror-restart",
         }
     }
+
+    /// Whether it only takes records from the start of the log. Otherwise, it may change or replace a segment, and a
+    /// replay of the journal would bring removed records back.
+    fn only_shortens_start(&self) -> bool {
+        matches!(
+            self,
+            Self::Retention
+                | Self::DeleteRecords { .. }
+                | Self::Upload { .. }
+                | Self::RemoteRetention { .. }
+                | Self::RemoteStorageDisabled
+                | Self::LeaderStart { .. }
+                | Self::SourceStart { .. }
+        )
+    }
 }
 
 /// Why records were not removed. The gate has dealt with the partition and its directory already.
@@ -172,10 +187,15 @@ impl LockedLog<'_> {
             }
         };
 
+        let operation = partition.directory().operation();
+        if !removal.only_shortens_start() {
+            self.leave_own_journal()
+                .inspect_err(|error| partition.fail(error))?;
+        }
+
         let report = Report::begin(partition, &removal);
         let before = partition.offsets.current();
 
-        let operation = partition.directory().operation();
         let mut remover = Remover::new(partition, disposal);
         let applied = remover.apply(self, removal);
         let set_aside = remover.finish();

@@ -27,7 +27,15 @@ impl HostedReplicas {
         if due && directory.failure().is_none() {
             let replicas = Arc::clone(self);
             let at = Arc::clone(directory);
-            let write = move || replicas.write_checkpoint(&at, checkpoint);
+            let write = move || {
+                if checkpoint == Checkpoint::RecoveryPoints {
+                    // This advances them, and limits what a start has to replay.
+                    at.checkpoint_journal();
+                }
+
+                replicas.write_checkpoint(&at, checkpoint)
+            };
+
             // Already reported: a failure has taken the directory offline.
             let _ = directory.pools().upkeep.run(write).await;
         }

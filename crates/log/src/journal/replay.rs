@@ -1,0 +1,293 @@
+//! Puts the records of the journal back into their segments after a crash, before any log is opened.
+//!
+//! A replay creates no file, and replaces no intact batch by another one. Opening a log then recovers its indexes,
+//! epochs and producers as after any crash.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, IoSlice};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use dohle_protocol::record_batch::{BatchHeader, crc_is_right};
+use dohle_seams::{Disk, DiskFile, Fault, OpenMode};
+
+use super::LogKey;
+use super::file::StoredGeneration;
+use super::format::{Entry, Records};
+use crate::directory::log_directory::parse_partition;
+use crate::directory::partition_metadata;
+use crate::error::LogError;
+use crate::folder::segment_file;
+use crate::gaps::batch_headers;
+use crate::segment::batch_walk::{BatchWalk, SWEEP_BYTES};
+
+/// Opening a segment for each entry would take most of the time, and opening all may exceed the limit of the process.
+const OPEN_FILES_MAX: usize = 128;
+
+/// Completes and syncs the segments that the journal names, and then empties it. Without `is_marked`, another program
+/// has used the logs since, and the entries are discarded. Blocks.
+pub(crate) fn replay(disk: &dyn Disk, directory: &Path, is_marked: bool) -> io::Result<()> {
+    let generations = StoredGeneration::all_in(disk, directory)?;
+    if generations.is_empty() {
+        return Ok(());
+    }
+
+    if is_marked {
+        let mut segments = Segments::new(disk, OpenMode::ReadWrite);
+        let is_damaged = visit_records(disk, directory, &generations, |path, records| {
+            segments.complete(path, records)
+        })?;
+        segments.sync()?;
+        segments.report(directory, is_damaged);
+    } else {
+        tracing::warn!(
+            directory = %directory.display(),
+            "discarding the journal, because another program has used the logs since this one crashed"
+        );
+    }
+
+    // The oldest first, because the other one may have resets for its entries.
+    generations
+        .iter()
+        .try_for_each(|generation| generation.clear(disk, directory))
+}
+
+/// Whether a segment lacks records that the journal has. Changes nothing. Blocks.
+pub(crate) fn is_needed(disk: &dyn Disk, directory: &Path) -> io::Result<bool> {
+    let generations = StoredGeneration::all_in(disk, directory)?;
+    let mut segments = Segments::new(disk, OpenMode::Read);
+
+    let mut is_needed = false;
+    visit_records(disk, directory, &generations, |path, records| {
+        if let Some(file) = segments.open(&path)? {
+            is_needed |= !has_bytes(&*file, records.position, records.batches)?;
+        }
+        Ok(())
+    })?;
+
+    Ok(is_needed)
+}
+
+/// Calls `visit` with the records that no reset has voided, and the path of their segment. Returns whether the journal
+/// is damaged.
+fn visit_records(
+    disk: &dyn Disk,
+    directory: &Path,
+    generations: &[StoredGeneration],
+    mut visit: impl FnMut(PathBuf, Records<'_>) -> io::Result<()>,
+) -> io::Result<bool> {
+    let mut last_resets = BTreeMap::new();
+    let mut logs = BTreeSet::new();
+    for generation in generations {
+        generation.visit(|place, entry| {
+            match entry {
+                Entry::Records(records) => drop(logs.insert(records.log)),
+                Entry::Reset { log } => drop(last_resets.insert(log, place)),
+            }
+            Ok(())
+        })?;
+    }
+
+    let folders = folders_of(disk, directory, &logs)?;
+
+    let mut is_damaged = false;
+    for generation in generations {
+        is_damaged |= generation.visit(|place, entry| {
+            if let Entry::Records(records) = entry
+                && last_resets
+                    .get(&records.log)
+                    .is_none_or(|reset| *reset < place)
+                && let Some(folder) = folders.get(&records.log)
+            {
+                visit(segment_file(folder, records.segment, "log"), records)?;
+            }
+            Ok(())
+        })?;
+    }
+
+    Ok(is_damaged)
+}
+
+/// The folders of those `logs` that are still in the log directory.
+fn folders_of(
+    disk: &dyn Disk,
+    directory: &Path,
+    logs: &BTreeSet<LogKey>,
+) -> io::Result<BTreeMap<LogKey, PathBuf>> {
+    let mut folders = BTreeMap::new();
+    if logs.is_empty() {
+        return Ok(folders);
+    }
+
+    for entry in disk
+        .list(directory)?
+        .iter()
+        .filter(|entry| entry.is_directory)
+    {
+        let Some(partition) = parse_partition(&entry.name) else {
+            continue;
+        };
+
+        let folder = directory.join(&entry.name);
+        match partition_metadata::read(disk, &folder) {
+            Ok(Some(metadata)) => {
+                drop(folders.insert((metadata.topic_id, partition.partition), folder))
+            }
+            Err(LogError::Storage { source, .. }) if Fault::of(&source) != Fault::File => {
+                return Err(source);
+            }
+            // Opening the log reports what is wrong with the file.
+            Ok(None) | Err(_) => {}
+        }
+    }
+
+    folders.retain(|log, _| logs.contains(log));
+    Ok(folders)
+}
+
+/// What a replay knows about one segment.
+#[derive(Debug, Default)]
+struct Progress {
+    /// A position at which a batch is known to begin, or the intact batches to end.
+    boundary: u64,
+    restored_bytes: usize,
+    /// Whether the segment has other batches than the journal, or lacks those before them.
+    has_diverged: bool,
+}
+
+/// The segments that the journal names.
+struct Segments<'a> {
+    disk: &'a dyn Disk,
+    mode: OpenMode,
+    /// `None` for a file that cannot be opened.
+    files: BTreeMap<PathBuf, Option<Arc<dyn DiskFile>>>,
+    progress: BTreeMap<PathBuf, Progress>,
+}
+
+impl<'a> Segments<'a> {
+    fn new(disk: &'a dyn Disk, mode: OpenMode) -> Self {
+        Self {
+            disk,
+            mode,
+            files: BTreeMap::new(),
+            progress: BTreeMap::new(),
+        }
+    }
+
+    /// Returns `None` if retention has deleted the segment, or if it is inaccessible, which opening its log reports.
+    fn open(&mut self, path: &Path) -> io::Result<Option<Arc<dyn DiskFile>>> {
+        if let Some(file) = self.files.get(path) {
+            return Ok(file.clone());
+        }
+
+        if self.files.len() == OPEN_FILES_MAX {
+            self.files.clear();
+        }
+
+        let file = match self.disk.open(path, self.mode) {
+            Err(error) if Fault::of(&error) == Fault::File => None,
+            file => Some(file?),
+        };
+
+        self.files.insert(path.to_owned(), file.clone());
+        Ok(file)
+    }
+
+    fn complete(&mut self, path: PathBuf, records: Records<'_>) -> io::Result<()> {
+        let Some(file) = self.open(&path)? else {
+            return Ok(());
+        };
+        let progress = self.progress.entry(path).or_default();
+
+        let mut position = records.position;
+        let mut rest = records.batches;
+        let stored = file.read_region(position, rest.len())?;
+        for header in batch_headers(records.batches) {
+            let (batch, later) = rest.split_at(header.size_bytes());
+            let at = records.batches.len() - rest.len();
+            let is_there = stored.get(at..at + batch.len()) == Some(batch);
+
+            if !is_there {
+                progress.has_diverged = progress.has_diverged
+                    || !may_restore(&file, progress.boundary, position, &header)?;
+                if progress.has_diverged {
+                    break;
+                }
+                progress.restored_bytes += batch.len();
+            }
+
+            position += batch.len() as u64;
+            progress.boundary = position;
+            rest = later;
+        }
+
+        // Batches that seem to be there are written, too. After a failed sync, only the page cache may have them.
+        let accepted = &records.batches[..records.batches.len() - rest.len()];
+        if accepted.is_empty() {
+            return Ok(());
+        }
+
+        file.write_vectored_at(&[IoSlice::new(accepted)], records.position)
+    }
+
+    fn sync(&mut self) -> io::Result<()> {
+        self.files.clear();
+
+        for path in self.progress.keys() {
+            self.disk.open(path, self.mode)?.sync()?;
+        }
+
+        Ok(())
+    }
+
+    fn report(&self, directory: &Path, is_damaged: bool) {
+        let directory = directory.display();
+        if is_damaged {
+            tracing::error!(%directory, "the journal is damaged; after a power cut, logs may lack acknowledged records");
+        }
+
+        for (path, _) in self.progress.iter().filter(|(_, it)| it.has_diverged) {
+            tracing::warn!(path = %path.display(), "records of the journal do not fit their segment, and are left out");
+        }
+
+        let restored_bytes: usize = self.progress.values().map(|it| it.restored_bytes).sum();
+        tracing::info!(%directory, segments = self.progress.len(), restored_bytes, "replayed the journal");
+    }
+}
+
+fn has_bytes(file: &dyn DiskFile, position: u64, bytes: &[u8]) -> io::Result<bool> {
+    Ok(file.read_region(position, bytes.len())? == bytes)
+}
+
+/// Whether the batch with `header` belongs at `position`, where the file has something else. It does if the batches
+/// from `boundary` on lead there, and no intact one follows. Apache Kafka may have rewritten the segment since the crash.
+fn may_restore(
+    file: &Arc<dyn DiskFile>,
+    boundary: u64,
+    position: u64,
+    header: &BatchHeader,
+) -> io::Result<bool> {
+    // Entries overlap if a flush has come between them.
+    let start = if boundary <= position { boundary } else { 0 };
+    let mut walk = BatchWalk::new(Arc::clone(file), start, file.size_bytes()?, SWEEP_BYTES);
+
+    while walk.position() < position {
+        match walk.header()? {
+            Some(earlier) if earlier.last_offset() < header.base_offset => walk.advance(&earlier),
+            _ => return Ok(false),
+        }
+    }
+    if walk.position() > position {
+        return Ok(false);
+    }
+
+    // No checksum covers the offset, so a batch that has lost only its first bytes has a lower one.
+    let stored = walk
+        .header()?
+        .filter(|stored| stored.base_offset >= header.base_offset);
+    let Some(stored) = stored else {
+        return Ok(true);
+    };
+
+    Ok(!walk.batch(&stored)?.is_some_and(crc_is_right))
+}

@@ -1,0 +1,159 @@
+//! The records at the end of a log that the journal can make durable, and what it remembers of them afterwards.
+
+use std::io;
+use std::sync::{Arc, Weak};
+
+use dohle_model::{Offset, TopicId};
+use dohle_seams::{DiskFile, Fault};
+
+use super::format::{Entry, GroupBuilder, Records};
+use super::{Journal, LogKey};
+use crate::flush::lost;
+use crate::log_reader::LogReader;
+use crate::partition_log::PartitionLog;
+use crate::segment::Segment;
+
+/// Beyond this size, writing records twice costs more than a sync of their segment.
+const TAIL_BYTES_MAX: u64 = 64 * 1024;
+
+/// All records of a log that were not durable at one moment. They are in its active segment.
+#[derive(Debug)]
+pub struct LogTail {
+    log: LogKey,
+    file: Arc<dyn DiskFile>,
+    end: JournaledEnd,
+    end_position: u64,
+    size_bytes: usize,
+    /// How often the log had left the journal by then.
+    departures: u32,
+}
+
+/// How far the entries of a log reach.
+#[derive(Clone, Debug)]
+pub(super) struct JournaledEnd {
+    reader: Weak<LogReader>,
+    segment: Arc<Segment>,
+    offset: Offset,
+}
+
+impl PartitionLog {
+    /// Returns the records that are not durable, if the journal can take the place of a flush. It cannot if they are
+    /// many, or if they depend on other files than the active segment. The caller has to flush the log unless the
+    /// journal then takes them.
+    pub fn journal_tail(&mut self, topic_id: TopicId) -> Option<LogTail> {
+        if self.names_changed || !self.reader.epochs.read().is_synced() {
+            return None;
+        }
+
+        let segment = self.active();
+        let end_position = segment.size_bytes();
+        let size_bytes = end_position.checked_sub(segment.durable_bytes.get()?)?;
+        if size_bytes > TAIL_BYTES_MAX {
+            return None;
+        }
+
+        let tail = LogTail {
+            log: (topic_id, self.topic_partition.partition),
+            file: segment.appended_file()?,
+            end_position,
+            size_bytes: usize::try_from(size_bytes).ok()?,
+            departures: self.reader.durability.departures(),
+            end: JournaledEnd {
+                reader: Arc::downgrade(&self.reader),
+                segment,
+                offset: self.reader.log_end_offset(),
+            },
+        };
+
+        self.unflushed_records = 0;
+        Some(tail)
+    }
+
+    /// Like [`Journal::forget`], and makes the journal refuse the tails of this log that it has not written yet. Blocks.
+    ///
+    /// # Errors
+    /// Returns the disk's error. The log must not be changed then.
+    pub fn leave_journal(&mut self, journal: &Journal, topic_id: TopicId) -> io::Result<()> {
+        self.reader.durability.on_departure();
+        journal.forget((topic_id, self.topic_partition.partition))
+    }
+}
+
+impl LogTail {
+    /// The log whose end this is.
+    #[must_use]
+    pub fn log(&self) -> LogKey {
+        self.log
+    }
+
+    /// The most bytes of records that the journal has to write for this tail.
+    #[must_use]
+    pub fn size_bytes(&self) -> usize {
+        self.size_bytes
+    }
+
+    /// Adds the records that are still not durable to a group. Returns false if the log needs a flush instead.
+    pub(super) fn add_to(&self, group: &mut GroupBuilder) -> bool {
+        let reader = self.end.reader.upgrade();
+        let is_current = reader.is_some_and(|it| it.durability.departures() == self.departures);
+        let Some(position) = self.end.segment.durable_bytes.get().filter(|_| is_current) else {
+            return false;
+        };
+
+        let missing_bytes = usize::try_from(self.end_position.saturating_sub(position));
+        let size_bytes = missing_bytes.expect("the tail was no larger");
+        if size_bytes == 0 {
+            return true;
+        }
+
+        // The flush finds out what is wrong with the file.
+        let batches = self.file.read_region(position, size_bytes).ok();
+        let Some(batches) = batches.filter(|read| read.len() == size_bytes) else {
+            return false;
+        };
+
+        group.add(&Entry::Records(Records {
+            log: self.log,
+            segment: self.end.segment.base_offset(),
+            position,
+            batches: &batches,
+        }));
+        true
+    }
+
+    /// Applies that the group with these records is durable.
+    pub(super) fn on_journaled(&self) -> JournaledEnd {
+        self.end
+            .segment
+            .durable_bytes
+            .on_journaled(self.end_position);
+        if let Some(reader) = self.end.reader.upgrade() {
+            reader.durability.on_journaled(self.end.offset);
+        }
+
+        self.end.clone()
+    }
+}
+
+impl JournaledEnd {
+    /// Syncs the segment, unless a flush has done that. Returns false if its file is gone, as after retention or the
+    /// deletion of its topic. Blocks.
+    pub(super) fn sync(&self) -> io::Result<bool> {
+        let reader = self.reader.upgrade();
+        if reader.is_some_and(|reader| reader.durability.recovery_point() >= self.offset) {
+            return Ok(true);
+        }
+
+        match self.segment.file() {
+            Ok(file) => file.sync().map(|()| true).map_err(lost),
+            Err(error) if Fault::of(&error) == Fault::File => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub(super) fn on_synced(&self) {
+        if let Some(reader) = self.reader.upgrade() {
+            reader.durability.on_synced(self.offset);
+        }
+    }
+}
