@@ -28,6 +28,7 @@ mod safe_stop;
 mod token_expiry;
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -419,20 +420,26 @@ impl Node {
 
     /// Shuts down cleanly: the broker hands over its partitions and closes its logs, then the controller stops.
     /// With `safe.shutdown.timeout.ms`, the node first goes on serving until the cluster can do without it.
-    pub async fn shutdown(self) {
+    ///
+    /// Returns the log directories whose disks have failed while their logs were closed. They may lack acknowledged
+    /// records.
+    pub async fn shutdown(self) -> Vec<PathBuf> {
         tokio::select! {
             () = self.safe_stop.wait() => {}
             failure = self.failures.next() => tracing::error!(%failure, "the node failed while it waited for a safe stop"),
         }
 
-        if let Some(broker) = self.broker {
-            broker.shutdown(STOP_GRACE).await;
-        }
+        let failed_directories = match self.broker {
+            Some(broker) => broker.shutdown(STOP_GRACE).await,
+            None => Vec::new(),
+        };
 
         match self.metadata {
             MetadataSource::Controller(controller) => controller.shutdown(STOP_GRACE).await,
             MetadataSource::Followed(follower) => drop(follower),
         }
+
+        failed_directories
     }
 }
 

@@ -292,17 +292,29 @@ async fn serve(
             registry.shutdown().await;
         }
 
-        node.shutdown().await;
+        node.shutdown().await
     };
 
-    tokio::select! {
-        () = shutdown => tracing::info!("stopped"),
+    let failed_directories = tokio::select! {
+        failed_directories = shutdown => failed_directories,
         signal = signals.next_deliberate() => {
             tracing::warn!(signal, "stopped immediately by a second signal; the next start will recover the logs");
             log_queue::exit_with_failure();
         }
-    }
+    };
 
+    let paths: Vec<_> = failed_directories
+        .iter()
+        .map(|path| path.display().to_string())
+        .collect();
+    anyhow::ensure!(
+        paths.is_empty(),
+        "the shutdown could not sync the logs in {}, which may lack their latest records. Check the disk before you \
+         start the node again, or copy its data",
+        paths.join(", ")
+    );
+
+    tracing::info!("stopped");
     Ok(ExitCode::SUCCESS)
 }
 

@@ -5,6 +5,7 @@
 //! unfenced. It serves clients as soon as requests see it unfenced.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -316,7 +317,8 @@ impl BrokerRole {
     }
 
     /// Shuts down cleanly: other brokers, if any, take over, requests are completed, and the logs are closed.
-    pub(crate) async fn shutdown(self, grace: Duration) {
+    /// Returns the log directories that have failed at that.
+    pub(crate) async fn shutdown(self, grace: Duration) -> Vec<PathBuf> {
         let Self {
             config,
             replicas,
@@ -354,7 +356,7 @@ impl BrokerRole {
             remote_logs.stop();
         }
 
-        replicas.shutdown(broker_epoch.0).await;
+        replicas.shutdown(broker_epoch.0).await
     }
 }
 

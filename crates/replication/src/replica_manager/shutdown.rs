@@ -1,7 +1,10 @@
 //! Closes all logs, writes the last checkpoints, and marks the log directories as cleanly shut down.
 
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
+
+use dohle_seams::Fault;
 
 use crate::directories::hosted_directory::{Checkpoint, HostedDirectory};
 use crate::partition::Partition;
@@ -11,17 +14,25 @@ impl ReplicaManager {
     /// Stops serving requests and closes all logs. If all logs of a directory could be closed, the directory is marked
     /// as cleanly shut down, so that the next start can trust them. The marker contains `broker_epoch` (KIP-966).
     /// A directory whose disk stays stalled goes offline, and is left as it is.
-    pub async fn shutdown(self: &Arc<Self>, broker_epoch: i64) {
+    ///
+    /// Returns the directories whose disks have failed meanwhile, so that they may lack acknowledged records.
+    pub async fn shutdown(self: &Arc<Self>, broker_epoch: i64) -> Vec<PathBuf> {
         // No client waits for the disk any more, and giving it up costs a recovery at the next start.
         const STALL_FACTOR: u64 = 2;
 
         self.stop_maintenance();
+
+        let directories = self.directories().iter();
+        let online: Vec<_> = directories.filter(|it| it.failure().is_none()).collect();
 
         tokio::select! {
             biased;
             () = self.close_directories(broker_epoch) => {}
             () = self.check_for_stalls(STALL_FACTOR) => {}
         }
+
+        let failed = online.into_iter().filter(|it| it.failure().is_some());
+        failed.map(|it| it.path().to_owned()).collect()
     }
 
     async fn close_directories(self: &Arc<Self>, broker_epoch: i64) {
@@ -57,23 +68,26 @@ impl ReplicaManager {
         let jobs: Vec<_> = partitions
             .chunks(share)
             .map(|chunk| {
-                let count = chunk.len();
                 let chunk = chunk.to_vec();
                 let close = move || {
-                    chunk
-                        .iter()
-                        .filter(|partition| close_or_report(partition).is_err())
-                        .count()
+                    let closed = chunk.iter().map(|partition| close_or_report(partition));
+                    closed.filter_map(Result::err).collect::<Vec<_>>()
                 };
 
-                async move { directory.run_upkeep(close).await.unwrap_or(count) }
+                directory.run_upkeep(close)
             })
             .collect();
 
-        let unclosed: usize = futures_util::future::join_all(jobs).await.into_iter().sum();
+        let results = futures_util::future::join_all(jobs).await;
+        let errors: Vec<_> = results.into_iter().flatten().flatten().collect();
+
+        // Only now, so that the other logs have had their chance to reach the disk.
+        if let Some(error) = errors.iter().find(|error| Fault::of(error) == Fault::Disk) {
+            directory.fail(error);
+        }
 
         let path = directory.log_directory().path().display().to_string();
-        if unclosed > 0 || directory.failure().is_some() {
+        if !errors.is_empty() || directory.failure().is_some() {
             tracing::warn!(
                 directory = path,
                 "log directory was not shut down cleanly; it will be recovered at the next start"

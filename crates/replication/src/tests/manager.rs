@@ -828,7 +828,10 @@ async fn failed_directory_does_not_affect_the_others() {
     assert_eq!(manager.offline_directories(), [failing.directory().id()]);
 
     append(fine, "b", RequiredAcks::All).await.unwrap();
-    manager.shutdown(1).await;
+    assert!(
+        manager.shutdown(1).await.is_empty(),
+        "the failure was reported before"
+    );
 
     let clean = FOLDERS.map(|folder| {
         disk.facts(&PathBuf::from(folder).join(".kafka_cleanshutdown"))
@@ -842,6 +845,21 @@ async fn failed_directory_does_not_affect_the_others() {
         clean, expected,
         "only the healthy directory is marked as cleanly shut down"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn shutdown_names_a_directory_whose_last_sync_fails() {
+    let (disk, environment) = new_world(&["/a"]);
+    let mut metadata = Metadata::default();
+    metadata.change(&topic("orders", 1, 1));
+
+    let manager = start(&environment, &["/a"], &metadata).await;
+    let orders = manager.topic("orders").unwrap();
+    let partition = orders.partition(PartitionIndex(0)).unwrap();
+    append(partition, "a", RequiredAcks::All).await.unwrap();
+
+    disk.fail_after(Some(0));
+    assert_eq!(manager.shutdown(1).await, [Path::new("/a")]);
 }
 
 #[tokio::test(start_paused = true)]
