@@ -103,6 +103,20 @@ impl PartitionLog {
         Ok(is_due.then_some(dirty_ratio))
     }
 
+    /// Rolls the log if its active segment has a record beyond `max.compaction.lag.ms`. Only sealed segments are
+    /// compacted, and a quiet log has no append that would roll it. Blocks.
+    ///
+    /// # Errors
+    /// Returns the disk's error.
+    pub fn roll_for_compaction(&mut self, now_ms: i64) -> io::Result<()> {
+        let active = self.active();
+        if active.size_bytes() > 0 && self.overdue_ms(&[active], now_ms)? > 0 {
+            self.roll(now_ms)?;
+        }
+
+        Ok(())
+    }
+
     /// Returns by how many milliseconds the oldest of these records exceeds `max.compaction.lag.ms`.
     fn overdue_ms(&self, segments: &[Arc<Segment>], now_ms: i64) -> io::Result<i64> {
         let mut overdue_ms = 0;

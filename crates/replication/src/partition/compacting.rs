@@ -10,14 +10,22 @@ use crate::partition::Partition;
 use crate::partition::removal::{Removal, RemovalError};
 
 impl Partition {
-    /// The share of new records in the log, if it needs compaction. Blocks.
+    /// The share of new records in the log, if it needs compaction. Rolls a log whose newest records are overdue. Blocks.
     pub(crate) fn compaction_need(&self) -> Option<f64> {
         let end = self.reader().compactable_end(self.high_watermark());
         let now_ms = self
             .expiry_time_ms()
             .unwrap_or_else(|| self.shared.clocks.timestamp_ms());
 
-        let need = self.with_open_log(|log| log.compaction_need(end, now_ms))?;
+        let need = self.with_open_log(|log| {
+            log.roll_for_compaction(now_ms)?;
+            if log.take_rolled() {
+                self.flush_in_background();
+            }
+
+            log.compaction_need(end, now_ms)
+        })?;
+
         need.inspect_err(|error| self.fail(error)).ok()?
     }
 }

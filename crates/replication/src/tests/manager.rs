@@ -863,6 +863,40 @@ async fn shutdown_names_a_directory_whose_last_sync_fails() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn quiet_partition_is_rolled_and_compacted_only_by_its_maximal_lag() {
+    for (lag_ms, cleaned_end) in [(1000, Offset(2)), (i64::MAX, Offset(0))] {
+        let (_, environment) = new_world(&["/a"]);
+        let mut records = topic("orders", 1, 1);
+        records.push(set("orders", "cleanup.policy", "compact"));
+        records.push(set("orders", "max.compaction.lag.ms", &lag_ms.to_string()));
+
+        let mut metadata = Metadata::default();
+        metadata.change(&records);
+        let manager = start(&environment, &["/a"], &metadata).await;
+        let orders = manager.topic("orders").unwrap();
+        let partition = orders.partition(PartitionIndex(0)).unwrap();
+
+        let mut builder = BatchBuilder::default();
+        for value in [Some(&b"personal data"[..]), None] {
+            builder.record(environment.clock.now_ms(), Some(b"customer"), value, &[]);
+        }
+        let batch = ValidatedBatch::own(builder.build(), TransactionCheck::Nothing).unwrap();
+        partition.enqueue_append(
+            batch,
+            RequiredAcks::Leader,
+            &AppendCompletion::new(1),
+            0,
+            None,
+        );
+        partition.drain_appends();
+
+        // The clock is paused, so this only gives the cleaner its rounds.
+        tokio::time::sleep(Duration::from_secs(120)).await;
+        assert_eq!(partition.reader().cleaned_end(), cleaned_end);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn files_of_expired_segments_are_deleted_after_a_delay() {
     let (disk, environment) = new_world(&["/a"]);
     let mut metadata = Metadata(Arc::default());
