@@ -153,7 +153,8 @@ impl DiskFile for LiveFile {
 
     fn read_in_memory(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         read_fully(buffer, position, |rest, at| {
-            os::read_cached(&self.0, rest, at)
+            let count = os::read_cached(&self.0, rest, at)?;
+            confirm_end(count, || Ok(at >= self.size_bytes()?))
         })
     }
 
@@ -250,6 +251,16 @@ fn read_aligned(file: &fs::File, buffer: &mut [u8], position: u64) -> io::Result
     let read = read_fully(pages, position - skipped as u64, read_pages)?;
     let count = read.saturating_sub(skipped).min(buffer.len());
     buffer[..count].copy_from_slice(&pages[skipped..skipped + count]);
+    Ok(count)
+}
+
+/// Checks the result of a read that must not wait. Linux 5.9 and 5.10 can answer with no bytes in the middle of a file,
+/// which would make a healthy file look truncated.
+fn confirm_end(count: usize, is_at_end: impl FnOnce() -> io::Result<bool>) -> io::Result<usize> {
+    if count == 0 && !is_at_end()? {
+        return Err(io::ErrorKind::WouldBlock.into());
+    }
+
     Ok(count)
 }
 
@@ -446,6 +457,16 @@ impl Randomness for LiveRandomness {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn cached_read_without_bytes_before_the_end_has_to_wait_for_the_disk() {
+        let confirmed =
+            |count, is_at_end| confirm_end(count, || Ok(is_at_end)).map_err(|error| error.kind());
+
+        assert_eq!(confirmed(0, false), Err(io::ErrorKind::WouldBlock));
+        assert_eq!(confirmed(0, true), Ok(0));
+        assert_eq!(confirmed(5, false), Ok(5));
+    }
 
     #[test]
     fn loaded_region_is_in_memory() {
