@@ -143,13 +143,10 @@ impl ReplicaManager {
         described
     }
 
-    /// Makes a path absolute.
+    /// Makes a path absolute. As in Kafka, it has no slash at its end.
     fn absolute(&self, path: &Path) -> PathBuf {
-        self.replicas
-            .environment()
-            .disk
-            .absolute(path)
-            .unwrap_or_else(|_| path.to_owned())
+        let absolute = self.replicas.environment().disk.absolute(path);
+        absolute.as_deref().unwrap_or(path).components().collect()
     }
 
     /// Finds the log directory at `path`, which must be spelled as in its description.

@@ -897,6 +897,18 @@ async fn quiet_partition_is_rolled_and_compacted_only_by_its_maximal_lag() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn log_directory_with_a_slash_at_its_end_has_the_name_that_kafka_gives_it() {
+    let (_, environment) = new_world(&["/a/"]);
+    let manager = start(&environment, &["/a/"], &Metadata::default()).await;
+
+    assert!(manager.directory_at("/a").is_ok());
+    assert_eq!(
+        manager.directory_at("/a/").unwrap_err(),
+        DirectoryError::Unknown
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn files_of_expired_segments_are_deleted_after_a_delay() {
     let (disk, environment) = new_world(&["/a"]);
     let mut metadata = Metadata(Arc::default());
