@@ -455,6 +455,22 @@ impl LogReader {
         self.renaming.write()
     }
 
+    /// Waits for the end of a [renaming](Self::begin_renaming), if there is one.
+    ///
+    /// # Errors
+    /// Returns [`ReadError::Moving`] if it takes long, or [`ReadError::NotInMemory`] if the caller must not wait.
+    pub fn wait_for_renaming(&self, waiting: Waiting) -> Result<(), ReadError> {
+        let renamed = match waiting {
+            Waiting::ForDisk => self
+                .renaming
+                .try_read_for(RENAMING_PATIENCE)
+                .ok_or(ReadError::Moving),
+            Waiting::Never => self.renaming.try_read().ok_or(ReadError::NotInMemory),
+        };
+
+        renamed.map(drop)
+    }
+
     /// Runs `read`, and once more if a file is missing. Retention, compaction or a move to another disk may take a
     /// segment's files away after `read` has chosen it. A second `read` then finds the segment's successor, or returns
     /// the appropriate error.
@@ -468,15 +484,7 @@ impl LogReader {
             other => return other,
         }
 
-        let renamed = match waiting {
-            Waiting::ForDisk => self
-                .renaming
-                .try_read_for(RENAMING_PATIENCE)
-                .ok_or(ReadError::Moving),
-            Waiting::Never => self.renaming.try_read().ok_or(ReadError::NotInMemory),
-        };
-        drop(renamed?);
-
+        self.wait_for_renaming(waiting)?;
         read()
     }
 

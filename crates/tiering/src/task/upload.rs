@@ -1,7 +1,7 @@
 //! Uploads the objects of one segment, and reads the tail of a quiet partition.
 
 use bytes::Bytes;
-use dohle_log::{ChunkContent, ReadError, SegmentPart};
+use dohle_log::{ChunkContent, ReadError, SegmentPart, Waiting};
 use dohle_model::{LeaderEpoch, Offset};
 use dohle_replication::Partition;
 use dohle_seams::RandomnessExt;
@@ -49,9 +49,14 @@ impl ReplicaTask {
         self.on_disk(move |partition| {
             let _reading = partition.directory().reading();
 
-            // DeleteRecords, compaction or a truncation may have taken its bytes.
-            let is_gone =
-                || !partition.reader().has_segment_of(&part) || partition.leader_epoch() != epoch;
+            // DeleteRecords, compaction, a truncation or a move to another disk may have taken its bytes.
+            let reader = partition.reader();
+            let is_gone = || {
+                reader.wait_for_renaming(Waiting::ForDisk).is_err()
+                    || !reader.has_segment_of(&part)
+                    || partition.leader_epoch() != epoch
+            };
+
             read(&part).map_err(|error| {
                 if is_gone() {
                     error.into()
