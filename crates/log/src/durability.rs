@@ -5,8 +5,8 @@
 //! - The *recovery point* says how far the files of the segments are synced. Whoever relies on these files asks for it:
 //!   recovery, the checkpoints, compaction and repairs.
 //!
-//! The recovery point is never beyond the durable end. A flush advances both. A write of the journal advances the durable
-//! end, and its checkpoint the recovery point.
+//! The recovery point is never beyond the durable end. A flush advances both. A write of the journal advances the
+//! durable end, and its checkpoint the recovery point.
 
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
 

@@ -44,8 +44,8 @@ pub(crate) fn may_be_cached(file: &File, position: u64) -> bool {
     of_this_system!(may_be_cached(file, position))
 }
 
-/// Makes reads and writes of `file` bypass the page cache, or use it again. Fails with [`io::ErrorKind::InvalidInput`] if they
-/// cannot bypass it.
+/// Makes reads and writes of `file` bypass the page cache, or use it again. Fails with [`io::ErrorKind::InvalidInput`]
+/// if they cannot bypass it.
 pub(crate) fn bypass_cache(file: &File, is_bypassed: bool) -> io::Result<()> {
     of_this_system!(bypass_cache(file, is_bypassed))
 }

@@ -260,7 +260,8 @@ fn has_bytes(file: &dyn DiskFile, position: u64, bytes: &[u8]) -> io::Result<boo
 }
 
 /// Whether the batch with `header` belongs at `position`, where the file has something else. It does if the batches
-/// from `boundary` on lead there, and no intact one follows. Apache Kafka may have rewritten the segment since the crash.
+/// from `boundary` on lead there, and no intact one follows. Apache Kafka may have rewritten the segment since the
+/// crash.
 fn may_restore(
     file: &Arc<dyn DiskFile>,
     boundary: u64,

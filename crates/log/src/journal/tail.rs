@@ -69,7 +69,8 @@ impl PartitionLog {
         Some(tail)
     }
 
-    /// Like [`Journal::forget`], and makes the journal refuse the tails of this log that it has not written yet. Blocks.
+    /// Like [`Journal::forget`], and makes the journal refuse the tails of this log that it has not written yet.
+    /// Blocks.
     ///
     /// # Errors
     /// Returns the disk's error. The log must not be changed then.

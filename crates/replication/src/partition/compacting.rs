@@ -10,7 +10,8 @@ use crate::partition::Partition;
 use crate::partition::removal::{Removal, RemovalError};
 
 impl Partition {
-    /// The share of new records in the log, if it needs compaction. Rolls a log whose newest records are overdue. Blocks.
+    /// The share of new records in the log, if it needs compaction. Rolls a log whose newest records are overdue.
+    /// Blocks.
     pub(crate) fn compaction_need(&self) -> Option<f64> {
         let end = self.reader().compactable_end(self.high_watermark());
         let now_ms = self

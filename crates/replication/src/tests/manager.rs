@@ -853,7 +853,7 @@ async fn shutdown_names_a_directory_whose_last_sync_fails() {
     let mut metadata = Metadata::default();
     metadata.change(&topic("orders", 1, 1));
 
-    let manager = start(&environment, &["/a"], &metadata).await;
+    let manager = start(&environment, &["/a"], &metadata.0).await;
     let orders = manager.topic("orders").unwrap();
     let partition = orders.partition(PartitionIndex(0)).unwrap();
     append(partition, "a", RequiredAcks::All).await.unwrap();
@@ -872,7 +872,7 @@ async fn quiet_partition_is_rolled_and_compacted_only_by_its_maximal_lag() {
 
         let mut metadata = Metadata::default();
         metadata.change(&records);
-        let manager = start(&environment, &["/a"], &metadata).await;
+        let manager = start(&environment, &["/a"], &metadata.0).await;
         let orders = manager.topic("orders").unwrap();
         let partition = orders.partition(PartitionIndex(0)).unwrap();
 
@@ -898,8 +898,8 @@ async fn quiet_partition_is_rolled_and_compacted_only_by_its_maximal_lag() {
 
 #[tokio::test(start_paused = true)]
 async fn log_directory_with_a_slash_at_its_end_has_the_name_that_kafka_gives_it() {
-    let (_, environment) = new_world(&["/a/"]);
-    let manager = start(&environment, &["/a/"], &Metadata::default()).await;
+    let (_, environment) = new_world(&["/a"]);
+    let manager = start(&environment, &["/a/"], &Arc::default()).await;
 
     assert!(manager.directory_at("/a").is_ok());
     assert_eq!(

@@ -1,6 +1,6 @@
 //! An in-memory disk that simulates the worst behavior of a real one. A power loss keeps a seeded prefix of the data
-//! written since the last sync, with the last write torn, or any of its sectors. Names in a folder that was not synced may
-//! revert to the old ones.
+//! written since the last sync, with the last write torn, or any of its sectors. Names in a folder that was not synced
+//! may revert to the old ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
@@ -684,7 +684,8 @@ impl Disk for SimulatedDisk {
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirectoryEntry>> {
         let state = self.state.lock();
-        if !state.directories.contains(path.as_os_str()) {
+        let without_slash = path.components().as_path();
+        if !state.directories.contains(without_slash.as_os_str()) {
             return Err(io::ErrorKind::NotFound.into());
         }
 
