@@ -62,6 +62,7 @@ use crate::node::joining::{self, JoinRefused};
 use crate::node::lifecycle::{Lifecycle, RegistrationError, register, watch_directories};
 use crate::node::listeners::{ListenError, Listeners};
 use crate::node::load_reports::report_load;
+use crate::node::old_nodes::{self, OldNodes};
 use crate::node::publisher::MetadataPublisher;
 use crate::node::removed_directories::{self, RemovedDirectory};
 use crate::node::replica_directories::report_shortened;
@@ -99,6 +100,9 @@ pub enum BrokerError {
     /// The cluster of Apache Kafka has something that this broker cannot serve.
     #[error(transparent)]
     Join(#[from] JoinRefused),
+    /// Other brokers under Apache Kafka's controllers run a release that is too old.
+    #[error(transparent)]
+    OldNodes(#[from] OldNodes),
     /// A log directory with partitions is no longer configured.
     #[error(transparent)]
     RemovedDirectory(#[from] RemovedDirectory),
@@ -680,6 +684,9 @@ async fn enter_cluster(
     let is_under_kafka = options.controller.kind() == ControllerKind::Kafka;
     if is_under_kafka {
         joining::check_settings(config)?;
+
+        // Kafka's controllers do not answer the request with which a start asks for the nodes.
+        old_nodes::check_brokers(&context.dialer, config, &image).await?;
     }
 
     if is_under_kafka && image.metadata_offset() < 0 {

@@ -79,7 +79,8 @@ pub async fn check_releases(
     Ok(refuse(old)?)
 }
 
-/// Checks the brokers in a controller's own metadata, which is all that it has while no other controller runs.
+/// Checks the brokers in a node's own metadata. That is all that a controller has while no other one runs, and all that
+/// a broker has under Apache Kafka's controllers.
 ///
 /// # Errors
 /// If old brokers run.
@@ -218,7 +219,7 @@ fn report_silence(address: (&str, u16), waited: Duration) {
     tracing::warn!(
         address = shown(address),
         waited_ms = waited.as_millis(),
-        "a node has not answered, so this one starts without knowing its release"
+        "a node has not answered in time, so its release is not checked"
     );
 }
 

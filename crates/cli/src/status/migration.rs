@@ -71,6 +71,7 @@ pub(super) fn observe(health: &ClusterHealth, programs: &ClusterPrograms) -> Opt
                 | Finding::UnderMinIsr(_)
                 | Finding::UnderReplicated(_)
                 | Finding::DirectoryFailed { .. }
+                | Finding::BrokerTooOld(_)
                 | Finding::TransactionsStuck(_)
                 | Finding::TransactionsUnknown { .. }
         )
@@ -508,6 +509,19 @@ mod tests {
         assert!(
             !may_go_on && text.contains("replace broker 7 by Dohle\n  under way"),
             "{text}"
+        );
+    }
+
+    #[test]
+    fn no_step_is_safe_beside_a_broker_before_the_previous_release() {
+        let mut health = healthy();
+        health.brokers[1].state.as_mut().unwrap().is_too_old = true;
+
+        let migration = observe(&health, &programs(Program::Kafka, None)).unwrap();
+        let reason = obstacle(&migration).unwrap();
+        assert!(
+            reason.contains("broker 2 runs a release of Dohle before"),
+            "{reason}"
         );
     }
 
