@@ -143,12 +143,8 @@ impl Journal {
         })
     }
 
-    /// Syncs what the journal has of a log, and makes sure that no start replays it. This has to precede each change
-    /// after which other records, or none, belong at the same place in a segment of the same name. Blocks.
-    ///
-    /// # Errors
-    /// Returns the disk's error. The log must not be changed then.
-    pub fn forget(&self, log: LogKey) -> io::Result<()> {
+    /// Syncs what the journal has of a log, and makes sure that no start replays it. Blocks.
+    pub(crate) fn forget(&self, log: LogKey) -> io::Result<()> {
         let mut writer = self.writer.lock();
         let Some(newest) = writer.as_ref().and_then(|writer| writer.newest_of(log)) else {
             return Ok(());

@@ -624,10 +624,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Closes the file that is kept open for appends. Another append would open it again. The journal refuses a tail
-    /// that still waits, because a new log may take the place of this one.
+    /// Closes the file that is kept open for appends. Another append would open it again.
     pub fn release_file(&self) {
-        self.reader.durability.on_departure();
         drop(self.active().release_file());
     }
 

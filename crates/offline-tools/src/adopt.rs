@@ -246,7 +246,7 @@ impl LockedDirectories {
         } else {
             vec![config.metadata_log_dir.clone()]
         };
-        let open = |path: &PathBuf| LogDirectory::open(Arc::clone(disk), path);
+        let open = |path: &PathBuf| LogDirectory::open_among(Arc::clone(disk), path, &paths);
 
         let locked: Vec<LogDirectory> = paths.iter().map(open).collect::<Result<_, _>>()?;
         let metadata = locked

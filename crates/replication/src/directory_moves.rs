@@ -468,10 +468,6 @@ impl DirectoryMoves {
         let progress = copy.advance(source.files(), bytes_max)?;
         it.note(&progress);
 
-        // The target may have had an earlier replica of the partition.
-        let journal = target.log_directory().journal();
-        journal.forget(partition.key()).map_err(MoveError::Target)?;
-
         let mut log = flushes.pause_log().ok_or(MoveError::Stopped)?;
         let locked = Instant::now();
         log.leave_journal().map_err(MoveError::Source)?;

@@ -503,7 +503,18 @@ impl Partition {
     /// may refer to the partition for much longer. Blocks.
     pub(crate) fn release_files(&self) {
         drop(self.flushing.lock());
-        self.lock_log().release_file();
+        let mut log = self.lock_log();
+
+        // A replay must not find a later replica of this partition in another log directory.
+        let directory = self.directory();
+        let _operation = directory.operation();
+        if directory.failure().is_none()
+            && let Err(error) = log.leave_own_journal()
+        {
+            directory.fail(&error);
+        }
+
+        log.release_file();
     }
 
     /// Runs `act` on the log, then writes the appends queued in the meantime. Returns `None` if the partition is

@@ -1,5 +1,6 @@
 //! Locks the log directories of a node, and checks that they belong to it.
 
+use std::io;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -53,7 +54,17 @@ pub(crate) async fn open_directories(
     let cluster_id = cluster_id.to_owned();
     let open = move || {
         let open_one = |path: &PathBuf| {
-            let directory = LogDirectory::open(Arc::clone(&disk), path)?;
+            let open = || LogDirectory::open_among(Arc::clone(&disk), path, &config.log_dirs);
+            let directory = match open() {
+                // The replay of the journal needs room.
+                Err(LogDirectoryError::Storage { source, .. })
+                    if source.kind() == io::ErrorKind::StorageFull =>
+                {
+                    release_spare_space(&*disk, path);
+                    open()?
+                }
+                opened => opened?,
+            };
             release_spare_space(&*disk, path);
 
             let meta = directory.meta();

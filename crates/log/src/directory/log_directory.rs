@@ -274,6 +274,18 @@ impl LogDirectory {
     /// # Errors
     /// See [`LogDirectoryError`].
     pub fn open(disk: Arc<dyn Disk>, path: &Path) -> Result<Self, LogDirectoryError> {
+        Self::open_among(disk, path, &[])
+    }
+
+    /// Like [`Self::open`]. The replay also finds the folders that were moved by hand to one of the node's `log_dirs`.
+    ///
+    /// # Errors
+    /// See [`LogDirectoryError`].
+    pub fn open_among(
+        disk: Arc<dyn Disk>,
+        path: &Path,
+        log_dirs: &[PathBuf],
+    ) -> Result<Self, LogDirectoryError> {
         let storage = |source| LogDirectoryError::Storage {
             path: path.to_owned(),
             source,
@@ -324,7 +336,9 @@ impl LogDirectory {
         let had_current_segments = high_watermarks.remove(&current_segments_mark()).is_some();
 
         let has_journal_mark = high_watermarks.remove(&journal_mark()).is_some();
-        journal::replay(&*disk, path, has_journal_mark).map_err(storage)?;
+        // Another program would have left a file. Without one, an operator has deleted it because it was damaged.
+        let is_journal_current = has_journal_mark || disk.facts(&file).map_err(storage)?.is_none();
+        journal::replay(&*disk, path, log_dirs, is_journal_current).map_err(storage)?;
 
         let files = [RECOVERY_POINTS, LOG_START_OFFSETS].map(|name| path.join(name));
         let copies = match high_watermarks.remove(&checkpoint_copies::mark()) {

@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dohle_protocol::record_batch::{BatchHeader, crc_is_right};
-use dohle_seams::{Disk, DiskFile, Fault, OpenMode};
+use dohle_seams::{Disk, DiskFile, OpenMode};
 
 use super::LogKey;
-use super::file::StoredGeneration;
+use super::file::{Place, StoredGeneration};
 use super::format::{Entry, Records};
 use crate::directory::log_directory::parse_partition;
 use crate::directory::partition_metadata;
@@ -24,19 +24,34 @@ use crate::segment::batch_walk::{BatchWalk, SWEEP_BYTES};
 /// Opening a segment for each entry would take most of the time, and opening all may exceed the limit of the process.
 const OPEN_FILES_MAX: usize = 128;
 
-/// Completes and syncs the segments that the journal names, and then empties it. Without `is_marked`, another program
-/// has used the logs since, and the entries are discarded. Blocks.
-pub(crate) fn replay(disk: &dyn Disk, directory: &Path, is_marked: bool) -> io::Result<()> {
+/// Completes and syncs the segments that the journal names, and then empties it. After an error, it stays as it is.
+/// Without `is_current`, another program has used the logs since, and the entries are discarded. An operator may have
+/// moved folders to the node's `other_directories`. Blocks.
+pub(crate) fn replay(
+    disk: &dyn Disk,
+    directory: &Path,
+    other_directories: &[PathBuf],
+    is_current: bool,
+) -> io::Result<()> {
     let generations = StoredGeneration::all_in(disk, directory)?;
     if generations.is_empty() {
         return Ok(());
     }
 
-    if is_marked {
+    if is_current {
+        let live = LiveEntries::of(&generations)?;
+        let folders = live.folders(disk, directory, other_directories)?;
+        for (topic_id, partition) in live.logs.iter().filter(|log| !folders.contains_key(log)) {
+            tracing::warn!(
+                directory = %directory.display(),
+                %topic_id,
+                %partition,
+                "the journal has records of a partition whose folder is gone; after a power cut, that folder lacks them"
+            );
+        }
+
         let mut segments = Segments::new(disk, OpenMode::ReadWrite);
-        let is_damaged = visit_records(disk, directory, &generations, |path, records| {
-            segments.complete(path, records)
-        })?;
+        let is_damaged = live.visit(&folders, |path, records| segments.complete(path, records))?;
         segments.sync()?;
         segments.report(directory, is_damaged);
     } else {
@@ -55,10 +70,12 @@ pub(crate) fn replay(disk: &dyn Disk, directory: &Path, is_marked: bool) -> io::
 /// Whether a segment lacks records that the journal has. Changes nothing. Blocks.
 pub(crate) fn is_needed(disk: &dyn Disk, directory: &Path) -> io::Result<bool> {
     let generations = StoredGeneration::all_in(disk, directory)?;
+    let live = LiveEntries::of(&generations)?;
+    let folders = live.folders(disk, directory, &[])?;
     let mut segments = Segments::new(disk, OpenMode::Read);
 
     let mut is_needed = false;
-    visit_records(disk, directory, &generations, |path, records| {
+    live.visit(&folders, |path, records| {
         if let Some(file) = segments.open(&path)? {
             is_needed |= !has_bytes(&*file, records.position, records.batches)?;
         }
@@ -68,81 +85,117 @@ pub(crate) fn is_needed(disk: &dyn Disk, directory: &Path) -> io::Result<bool> {
     Ok(is_needed)
 }
 
-/// Calls `visit` with the records that no reset has voided, and the path of their segment. Returns whether the journal
-/// is damaged.
-fn visit_records(
-    disk: &dyn Disk,
-    directory: &Path,
-    generations: &[StoredGeneration],
-    mut visit: impl FnMut(PathBuf, Records<'_>) -> io::Result<()>,
-) -> io::Result<bool> {
-    let mut last_resets = BTreeMap::new();
-    let mut logs = BTreeSet::new();
-    for generation in generations {
-        generation.visit(|place, entry| {
-            match entry {
-                Entry::Records(records) => drop(logs.insert(records.log)),
-                Entry::Reset { log } => drop(last_resets.insert(log, place)),
-            }
-            Ok(())
-        })?;
-    }
+type Folders = BTreeMap<LogKey, PathBuf>;
 
-    let folders = folders_of(disk, directory, &logs)?;
-
-    let mut is_damaged = false;
-    for generation in generations {
-        is_damaged |= generation.visit(|place, entry| {
-            if let Entry::Records(records) = entry
-                && last_resets
-                    .get(&records.log)
-                    .is_none_or(|reset| *reset < place)
-                && let Some(folder) = folders.get(&records.log)
-            {
-                visit(segment_file(folder, records.segment, "log"), records)?;
-            }
-            Ok(())
-        })?;
-    }
-
-    Ok(is_damaged)
+/// The entries of records that no reset has voided.
+struct LiveEntries<'a> {
+    generations: &'a [StoredGeneration],
+    last_resets: BTreeMap<LogKey, Place>,
+    /// The logs that have such entries.
+    logs: BTreeSet<LogKey>,
 }
 
-/// The folders of those `logs` that are still in the log directory.
-fn folders_of(
-    disk: &dyn Disk,
-    directory: &Path,
-    logs: &BTreeSet<LogKey>,
-) -> io::Result<BTreeMap<LogKey, PathBuf>> {
-    let mut folders = BTreeMap::new();
-    if logs.is_empty() {
-        return Ok(folders);
-    }
-
-    for entry in disk
-        .list(directory)?
-        .iter()
-        .filter(|entry| entry.is_directory)
-    {
-        let Some(partition) = parse_partition(&entry.name) else {
-            continue;
-        };
-
-        let folder = directory.join(&entry.name);
-        match partition_metadata::read(disk, &folder) {
-            Ok(Some(metadata)) => {
-                drop(folders.insert((metadata.topic_id, partition.partition), folder))
-            }
-            Err(LogError::Storage { source, .. }) if Fault::of(&source) != Fault::File => {
-                return Err(source);
-            }
-            // Opening the log reports what is wrong with the file.
-            Ok(None) | Err(_) => {}
+impl<'a> LiveEntries<'a> {
+    fn of(generations: &'a [StoredGeneration]) -> io::Result<Self> {
+        let mut last_resets = BTreeMap::new();
+        let mut logs = BTreeSet::new();
+        for generation in generations {
+            generation.visit(|place, entry| {
+                match entry {
+                    Entry::Records(records) => drop(logs.insert(records.log)),
+                    Entry::Reset { log } => {
+                        last_resets.insert(log, place);
+                        logs.remove(&log);
+                    }
+                }
+                Ok(())
+            })?;
         }
+
+        Ok(Self {
+            generations,
+            last_resets,
+            logs,
+        })
     }
 
-    folders.retain(|log, _| logs.contains(log));
-    Ok(folders)
+    /// Finds the folders of the logs. It looks into `others` only for those that `directory` lacks.
+    fn folders(
+        &self,
+        disk: &dyn Disk,
+        directory: &Path,
+        others: &[PathBuf],
+    ) -> io::Result<Folders> {
+        let others = others
+            .iter()
+            .map(PathBuf::as_path)
+            .filter(|other| *other != directory);
+
+        let mut folders = Folders::new();
+        for directory in std::iter::once(directory).chain(others) {
+            if folders.len() == self.logs.len() {
+                break;
+            }
+
+            self.add_folders(disk, directory, &mut folders)?;
+        }
+
+        Ok(folders)
+    }
+
+    fn add_folders(
+        &self,
+        disk: &dyn Disk,
+        directory: &Path,
+        folders: &mut Folders,
+    ) -> io::Result<()> {
+        let entries = disk.list(directory)?;
+        for entry in entries.iter().filter(|entry| entry.is_directory) {
+            let Some(partition) = parse_partition(&entry.name) else {
+                continue;
+            };
+
+            let folder = directory.join(&entry.name);
+            let log = match partition_metadata::read(disk, &folder) {
+                Ok(Some(metadata)) => (metadata.topic_id, partition.partition),
+                Err(LogError::Storage { source, .. }) => return Err(source),
+                // Opening the log reports what is wrong with the file.
+                Ok(None) | Err(_) => continue,
+            };
+
+            if self.logs.contains(&log) {
+                folders.entry(log).or_insert(folder);
+            }
+        }
+
+        Ok(())
+    }
+
+    /// Calls `visit` with the records in their order, and the path of their segment. Returns whether the journal is
+    /// damaged.
+    fn visit(
+        &self,
+        folders: &Folders,
+        mut visit: impl FnMut(PathBuf, Records<'_>) -> io::Result<()>,
+    ) -> io::Result<bool> {
+        let mut is_damaged = false;
+        for generation in self.generations {
+            is_damaged |= generation.visit(|place, entry| {
+                if let Entry::Records(records) = entry
+                    && self
+                        .last_resets
+                        .get(&records.log)
+                        .is_none_or(|reset| *reset < place)
+                    && let Some(folder) = folders.get(&records.log)
+                {
+                    visit(segment_file(folder, records.segment, "log"), records)?;
+                }
+                Ok(())
+            })?;
+        }
+
+        Ok(is_damaged)
+    }
 }
 
 /// What a replay knows about one segment.
@@ -159,7 +212,7 @@ struct Progress {
 struct Segments<'a> {
     disk: &'a dyn Disk,
     mode: OpenMode,
-    /// `None` for a file that cannot be opened.
+    /// `None` for a file that does not exist.
     files: BTreeMap<PathBuf, Option<Arc<dyn DiskFile>>>,
     progress: BTreeMap<PathBuf, Progress>,
 }
@@ -174,7 +227,7 @@ impl<'a> Segments<'a> {
         }
     }
 
-    /// Returns `None` if retention has deleted the segment, or if it is inaccessible, which opening its log reports.
+    /// Returns `None` if retention has deleted the segment.
     fn open(&mut self, path: &Path) -> io::Result<Option<Arc<dyn DiskFile>>> {
         if let Some(file) = self.files.get(path) {
             return Ok(file.clone());
@@ -185,7 +238,7 @@ impl<'a> Segments<'a> {
         }
 
         let file = match self.disk.open(path, self.mode) {
-            Err(error) if Fault::of(&error) == Fault::File => None,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             file => Some(file?),
         };
 

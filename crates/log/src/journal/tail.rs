@@ -69,8 +69,8 @@ impl PartitionLog {
         Some(tail)
     }
 
-    /// Like [`Journal::forget`], and makes the journal refuse the tails of this log that it has not written yet.
-    /// Blocks.
+    /// Syncs what the journal has of this log, voids these entries, and makes it refuse the tails that still wait. This
+    /// has to precede each change after which other records, or none, belong at their places. Blocks.
     ///
     /// # Errors
     /// Returns the disk's error. The log must not be changed then.

@@ -158,22 +158,28 @@ impl Directory {
         directory.cleaned_ends = directory.read_checkpoint(disk, path, CLEANED_ENDS, again);
 
         if !directory.is_running && directory.high_watermarks.contains_key(&journal_mark()) {
-            directory.check_journal(disk, path);
+            directory.check_journal(disk, path)?;
         }
 
         Ok(directory)
     }
 
-    fn check_journal(&mut self, disk: &dyn Disk, path: &Path) {
+    /// Refuses a directory that awaits a replay, because the findings about its logs would be wrong.
+    fn check_journal(&mut self, disk: &dyn Disk, path: &Path) -> Result<(), LogDirectoryError> {
         match journal::is_needed(disk, path) {
             Ok(false) => {}
-            Ok(true) => self.findings.push(Finding::new(
-                path,
-                "segments lack records that the journal has, as after a power cut",
-                "the next start restores them. Change nothing until then, and verify again afterwards",
-            )),
+            Ok(true) => {
+                let reason = "segments lack records that the journal has, as after a power cut. Change nothing, start the \
+                              node, which restores them, and verify again";
+                return Err(LogDirectoryError::Malformed {
+                    path: path.to_owned(),
+                    reason: reason.to_owned(),
+                });
+            }
             Err(error) => self.findings.push(unreadable(path, &error)),
         }
+
+        Ok(())
     }
 
     fn read_clean_shutdown(&mut self, disk: &dyn Disk, path: &Path) {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use dohle_log::{
     FlushWork, JournalCheckpoint, LogDirectory, LogTail, MetaProperties, OpenOptions, PartitionLog,
-    SyncedCheckpoint,
+    StoredLogs, SyncedCheckpoint,
 };
 use dohle_model::{
     DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition, Uuid,
@@ -144,13 +144,16 @@ fn write_advances_the_durable_end_and_only_a_checkpoint_the_recovery_point() {
 }
 
 #[test]
-fn start_restores_the_records_that_verify_has_missed() {
+fn verify_refuses_until_a_start_has_restored_the_records() {
     let disk = Node::with_journaled_records().lose_unsynced_records();
-    let (_, findings) = verify(&disk, ROOT);
-    assert!(
-        format!("{findings:?}").contains("lack records that the journal has"),
-        "{findings:?}"
-    );
+    for folder in [ROOT, FOLDER] {
+        let refusal = StoredLogs::find(&(Arc::clone(&disk) as _), folder.as_ref()).unwrap_err();
+        assert!(
+            refusal
+                .to_string()
+                .contains("lack records that the journal has")
+        );
+    }
 
     assert_eq!(tags_after_start(&disk), [0, 1, 2, 3]);
     assert_eq!(verify(&disk, ROOT).1, []);
@@ -242,6 +245,42 @@ fn replay_mends_a_batch_that_has_lost_only_its_offset() {
         .unwrap();
 
     assert_eq!(tags_after_start(&disk.snapshot()), [0, 1, 2, 3]);
+}
+
+#[test]
+fn start_that_cannot_open_a_file_keeps_the_journal() {
+    for name in [SEGMENT, "partition.metadata"] {
+        let disk = Node::with_journaled_records().lose_unsynced_records();
+        disk.set_forbidden(&path(name), true);
+        assert!(LogDirectory::open(Arc::clone(&disk) as _, ROOT.as_ref()).is_err());
+
+        disk.set_forbidden(&path(name), false);
+        assert_eq!(tags_after_start(&disk), [0, 1, 2, 3]);
+    }
+}
+
+#[test]
+fn replay_finds_a_folder_in_another_log_directory() {
+    let disk = Node::with_journaled_records().lose_unsynced_records();
+    let moved = Path::new("/other/orders-0");
+    disk.create_directories("/other".as_ref()).unwrap();
+    disk.rename(FOLDER.as_ref(), moved).unwrap();
+
+    let log_dirs = [ROOT.into(), "/other".into()];
+    LogDirectory::open_among(Arc::clone(&disk) as _, ROOT.as_ref(), &log_dirs).unwrap();
+    assert_eq!(
+        disk.read_to_end(&moved.join(SEGMENT)).unwrap().len(),
+        4 * batch_bytes()
+    );
+}
+
+#[test]
+fn journal_counts_if_the_high_watermarks_were_deleted() {
+    let disk = Node::with_journaled_records().lose_unsynced_records();
+    disk.remove_file(&Path::new(ROOT).join("replication-offset-checkpoint"))
+        .unwrap();
+
+    assert_eq!(tags_after_start(&disk), [0, 1, 2, 3]);
 }
 
 #[test]

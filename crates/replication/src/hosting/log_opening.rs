@@ -378,12 +378,6 @@ impl Hosting {
         let log_directory = directory.log_directory();
         let environment = self.replicas.environment();
 
-        // The entries of an earlier replica of this partition must not reach the segments of this one.
-        let forgotten = log_directory
-            .journal()
-            .forget((topic_id, topic_partition.partition));
-        forgotten.map_err(|error| StartError::storage(directory, error))?;
-
         // The folder of a new partition is there if an earlier attempt to open its log has failed.
         let existing = folder == Folder::Found && !placement.is_new;
         let is_restored = placement.awaited_founding.is_some();

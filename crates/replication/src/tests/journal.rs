@@ -6,6 +6,7 @@ use dohle_config::TopicConfig;
 use dohle_model::Offset;
 use dohle_protocol::ErrorCode;
 use dohle_seams::simulated::world;
+use dohle_seams::{Disk, OpenMode};
 
 use super::leadership::follow;
 use super::{Fixture, append, end, lead, open, seeded_fixture, start_append};
@@ -65,6 +66,20 @@ async fn truncated_records_do_not_return_after_a_power_cut() {
         fixture.partition.remove_records(divergence).unwrap();
         assert_eq!(end_after_power_cut(&fixture), Offset(2));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn records_of_a_replica_that_has_left_do_not_reach_its_successor() {
+    let fixture = journaled(1).await;
+    fixture.partition.release_files();
+
+    // The successor has copied only the first record.
+    let file = fixture.partition.reader().active_file();
+    let segment = fixture.disk.open(&file, OpenMode::ReadWrite).unwrap();
+    segment.set_size(segment.size_bytes().unwrap() / 4).unwrap();
+    segment.sync().unwrap();
+
+    assert_eq!(end_after_power_cut(&fixture), Offset(1));
 }
 
 #[tokio::test(start_paused = true)]
