@@ -1,6 +1,5 @@
 //! Locks the log directories of a node, and checks that they belong to it.
 
-use std::io;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -58,7 +57,7 @@ pub(crate) async fn open_directories(
             let directory = match open() {
                 // The replay of the journal needs room.
                 Err(LogDirectoryError::Storage { source, .. })
-                    if source.kind() == io::ErrorKind::StorageFull =>
+                    if source.kind() == ErrorKind::StorageFull =>
                 {
                     release_spare_space(&*disk, path);
                     open()?
