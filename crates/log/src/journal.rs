@@ -81,7 +81,7 @@ pub struct Journal {
 }
 
 impl Journal {
-    /// The files must be empty, as after [`replay`].
+    /// The files must be empty, as after [`replay()`].
     pub(crate) fn new(disk: Arc<dyn Disk>, directory: &Path, is_marked: bool) -> Self {
         Self {
             disk,
