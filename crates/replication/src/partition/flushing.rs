@@ -8,7 +8,7 @@
 //! of this broker: records that a follower has copied must be flushed before they count as replicated, and also before
 //! a leader commits them if this broker leads meanwhile. Truncation ends it for the records that it removes.
 //!
-//! Few records become durable in the journal of the log directory, which serves all its partitions with one write.
+//! Small appends become durable in the journal of the log directory, which serves all its partitions with one write.
 //! Everything else takes a flush of the log.
 //!
 //! A partition has at most one flush that is running or queued, so that a slow disk does not take all threads for
