@@ -177,7 +177,7 @@ simulate-damage: setup ## Simulations: The same as simulate, with cheaper scenar
 	$(SIMULATE) chaos::simulate_damage
 
 .PHONY: simulate-power-cuts
-simulate-power-cuts: setup ## Simulations: The same as simulate, with power cuts of all nodes, whose brokers sync each write in every third seed
+simulate-power-cuts: setup ## Simulations: The same as simulate, with power cuts of all nodes, which do not sync in every seventh seed
 	$(SIMULATE) chaos::simulate_power_cuts
 
 .PHONY: schema-judges

@@ -34,10 +34,16 @@ pub(crate) enum Command {
     Rows,
     /// Run the floor server in the foreground.
     Floor(FloorOptions),
+    /// Mount an empty disk with 1 ms and 3,000 IOPS, until the standard input ends. Needs root.
+    SlowDisk {
+        /// Where to mount it.
+        folder: PathBuf,
+    },
 }
 
 /// Options of `run`.
 #[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is an option")]
 pub(crate) struct RunOptions {
     /// Path of the broker's binary.
     #[arg(long, value_name = "FILE")]
@@ -60,6 +66,12 @@ pub(crate) struct RunOptions {
     /// clusters and TLS. Can be repeated.
     #[arg(long = "peer-dohle", value_name = "NAME=FILE", value_parser = Dohle::peer)]
     pub(crate) other_builds: Vec<Dohle>,
+    /// Also measure the broker with log.fsync.enable=false, as the peer `unsynced`.
+    #[arg(long)]
+    pub(crate) with_unsynced: bool,
+    /// Give each node of a cluster a disk with 1 ms and 3,000 IOPS, as a common cloud volume has. Needs root.
+    #[arg(long)]
+    pub(crate) slow_disks: bool,
     /// Rows to measure, such as 1,4-7, or names of cases.
     #[arg(long, value_name = "ROWS")]
     pub(crate) rows: Option<Selection>,

@@ -8,3 +8,4 @@ pub(crate) mod idle;
 pub(crate) mod memory;
 pub(crate) mod network;
 pub(crate) mod process;
+pub(crate) mod slow_disk;

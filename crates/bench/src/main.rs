@@ -55,6 +55,9 @@ fn main() -> anyhow::Result<ExitCode> {
         Command::Report(options) => report::write(&options).map(|()| ExitCode::SUCCESS),
         Command::Endurance(options) => endurance::run(&options),
         Command::Rows => report::list_rows().map(|()| ExitCode::SUCCESS),
+        Command::SlowDisk { folder } => {
+            machine::slow_disk::serve(&folder).map(|()| ExitCode::SUCCESS)
+        }
         Command::Floor(options) => floor::serve(options).map(|()| ExitCode::SUCCESS),
     }
 }

@@ -15,6 +15,7 @@ use crate::command_line::RunOptions;
 use crate::machine::facts::Facts;
 use crate::machine::memory::PageCache;
 use crate::machine::network;
+use crate::machine::slow_disk;
 use crate::measuring::Measuring;
 use crate::parts::Part;
 use crate::progress::Progress;
@@ -98,9 +99,14 @@ pub(crate) fn run(options: &RunOptions) -> Result<ExitCode> {
         role: launcher.role(),
         description: launcher.description(),
     });
+    let mut machine = Facts::gather(work.path(), network, &page_cache);
+    if options.slow_disks {
+        machine.file_system = format!("{}; {}", machine.file_system, slow_disk::DESCRIPTION);
+    }
+
     let mut results = Results {
         format: FORMAT,
-        machine: Facts::gather(work.path(), network, &page_cache),
+        machine,
         servers: servers.collect(),
         build: Build::of(&clients.dohle),
         quick: options.quick,
@@ -127,7 +133,7 @@ pub(crate) fn run(options: &RunOptions) -> Result<ExitCode> {
     let slots = launchers
         .into_iter()
         .enumerate()
-        .map(|(number, launcher)| Slot::new(launcher, number, work.path(), options.base_port))
+        .map(|(number, launcher)| Slot::new(launcher, number, work.path(), options))
         .collect::<Result<Vec<_>>>()?;
 
     let saved = if options.rows.is_some() || !options.parts.is_empty() {
@@ -238,8 +244,12 @@ fn kafka(options: &RunOptions, cases: &[Box<dyn Case>]) -> Result<Option<Kafka>>
 
 /// Creates the launchers of the servers to measure, in the order of a round.
 fn launchers(options: &RunOptions, kafka: Option<&Kafka>) -> Result<Vec<Box<dyn Launcher>>> {
-    let dohle = std::path::absolute(&options.dohle)?;
-    let mut launchers: Vec<Box<dyn Launcher>> = vec![Box::new(Floor), Box::new(Dohle::new(dohle)?)];
+    let dohle = Dohle::new(std::path::absolute(&options.dohle)?)?;
+    let mut launchers: Vec<Box<dyn Launcher>> = vec![Box::new(Floor), Box::new(dohle.clone())];
+
+    if options.with_unsynced {
+        launchers.push(Box::new(dohle.unsynced()));
+    }
 
     if let Some(kafka) = kafka
         && !options.without_kafka

@@ -8,8 +8,10 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result};
 
 use crate::clients::Clients;
+use crate::command_line::RunOptions;
 use crate::machine::idle::wait_until_idle;
 use crate::machine::memory::PageCache;
+use crate::machine::slow_disk::SlowDisk;
 use crate::rows::context::Context;
 use crate::rows::spec::{Spec, Text};
 use crate::rows::warming::warm;
@@ -46,6 +48,8 @@ pub(crate) struct Slot {
     /// The [`Spec::own_settings`] with which the server was started.
     own_settings: Vec<Text>,
     cluster: Option<Cluster>,
+    /// The disks of the cluster's nodes, or `None` if they share that of the machine. They are dropped after it.
+    slow_disks: Option<Vec<SlowDisk>>,
     /// Whether the server has had its mixed load, and whether the cluster has.
     is_warm: bool,
     is_cluster_warm: bool,
@@ -67,8 +71,7 @@ pub(crate) struct Conditions<'a> {
 }
 
 impl Slot {
-    /// Creates the slot for server number `number`, with a folder in `work` and its share of the ports from `base_port`
-    /// on.
+    /// Creates the slot for server number `number`, with a folder in `work` and its share of the ports.
     ///
     /// # Errors
     /// If there are not enough ports, or the folder cannot be created.
@@ -76,11 +79,11 @@ impl Slot {
         launcher: Box<dyn Launcher>,
         number: usize,
         work: &Path,
-        base_port: u16,
+        options: &RunOptions,
     ) -> Result<Self> {
         let port = u16::try_from(number)?
             .checked_mul(PORTS_PER_SERVER)
-            .and_then(|offset| base_port.checked_add(offset))
+            .and_then(|offset| options.base_port.checked_add(offset))
             .filter(|port| port.checked_add(PORTS_PER_SERVER).is_some())
             .context("not enough ports for all servers")?;
         let address = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
@@ -100,6 +103,7 @@ impl Slot {
             running: None,
             own_settings: Vec::new(),
             cluster: None,
+            slow_disks: options.slow_disks.then(Vec::new),
             is_warm: false,
             is_cluster_warm: false,
             contexts: Cell::new(0),
@@ -131,6 +135,7 @@ impl Slot {
                 .is_none_or(|cluster| cluster.tls().is_ok() != spec.tls)
             {
                 self.discard_cluster()?;
+                self.mount_slow_disks()?;
 
                 self.cluster = Some(Cluster::start(
                     self.launcher.as_ref(),
@@ -193,7 +198,19 @@ impl Slot {
     pub(crate) fn discard_cluster(&mut self) -> Result<()> {
         self.is_cluster_warm = false;
         self.cluster = None;
+        self.slow_disks.iter_mut().for_each(Vec::clear);
         remove(&self.cluster_folder())
+    }
+
+    fn mount_slow_disks(&mut self) -> Result<()> {
+        let folder = self.cluster_folder();
+        if let Some(disks) = &mut self.slow_disks {
+            for id in 1..=Cluster::SIZE {
+                disks.push(SlowDisk::mount(&folder.join(format!("node-{id}")))?);
+            }
+        }
+
+        Ok(())
     }
 
     fn cluster_folder(&self) -> PathBuf {

@@ -90,8 +90,8 @@ pub use settings::{
 pub use share_group_config::{DEAD_LETTER_SETTINGS, ShareGroupConfig};
 pub use streams_group_config::{STICKY_ASSIGNOR, StreamsGroupConfig};
 pub use topic_config::{
-    CleanupPolicy, CompressionType, TimestampType, TopicConfig, validate_topic_config,
-    validate_topic_configs,
+    CleanupPolicy, CompressionType, FSYNC_ENABLE, TimestampType, TopicConfig,
+    validate_topic_config, validate_topic_configs,
 };
 pub use topic_rules::{TopicRuleError, TopicRules, TopicState, Violation, is_topic_rule};
 pub use value::{ConfigType, OffsetReset, Value};

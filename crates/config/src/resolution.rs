@@ -807,7 +807,7 @@ impl<'a> Resolution<'a> {
         });
 
         let mut lowered = Vec::new();
-        let config = config.within_memory(&mut lowered);
+        let config = config.with_fsync_setting().within_memory(&mut lowered);
         if self.warns_of_file {
             self.warnings.extend(lowered);
         }

@@ -15,7 +15,7 @@ use crate::listener::{Listener, SecurityProtocol};
 use crate::property::{DefaultValue, Scope, properties};
 use crate::resolution::Roles;
 use crate::settings::{ConfigErrors, RESERVE_MAX, Settings};
-use crate::topic_config::TopicConfig;
+use crate::topic_config::{FSYNC_ENABLE, TopicConfig};
 use crate::topic_rules::TopicRules;
 use crate::value::Value;
 
@@ -484,6 +484,12 @@ impl ServerConfig {
             .get(name)
             .and_then(|text| property.parse(text).ok());
         set.unwrap_or_else(|| property.default_value())
+    }
+
+    /// Adds the setting of Dohle to the defaults for topics.
+    pub(crate) fn with_fsync_setting(mut self) -> Self {
+        self.topic_defaults.fsync_enable = self.own_value(FSYNC_ENABLE) == Value::Boolean(true);
+        self
     }
 
     /// The most replicas that a new topic gets (`replication.factor.cap`), if there is such a limit.

@@ -11,6 +11,9 @@ use crate::remote_storage::SYSTEM_ENABLE;
 use crate::setting_error::SettingError;
 use crate::value::Value;
 
+/// The setting of brokers that decides whether records are on disk before they are committed.
+pub const FSYNC_ENABLE: &str = "log.fsync.enable";
+
 /// The source of record timestamps (`message.timestamp.type`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimestampType {
@@ -80,7 +83,7 @@ impl ThrottledReplicas {
 
 /// The settings of a topic. Times in milliseconds, sizes in bytes.
 #[derive(Clone, Debug, PartialEq)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a property of Kafka")]
+#[expect(clippy::struct_excessive_bools, reason = "each is a property")]
 pub struct TopicConfig {
     /// `cleanup.policy`
     pub cleanup_policy: CleanupPolicy,
@@ -102,6 +105,8 @@ pub struct TopicConfig {
     pub flush_ms: i64,
     /// `follower.replication.throttled.replicas`
     pub follower_throttled_replicas: ThrottledReplicas,
+    /// The broker's `log.fsync.enable`. No topic can override it, because Kafka would refuse to change such a topic.
+    pub fsync_enable: bool,
     /// `index.interval.bytes`
     pub index_interval_bytes: i32,
     /// `leader.replication.throttled.replicas`
@@ -159,7 +164,7 @@ pub struct TopicConfig {
 }
 
 impl Default for TopicConfig {
-    /// Kafka's defaults.
+    /// The defaults of a broker.
     fn default() -> Self {
         Self {
             cleanup_policy: CleanupPolicy {
@@ -175,6 +180,7 @@ impl Default for TopicConfig {
             flush_messages: i64::MAX,
             flush_ms: i64::MAX,
             follower_throttled_replicas: ThrottledReplicas::default(),
+            fsync_enable: true,
             index_interval_bytes: 4096,
             leader_throttled_replicas: ThrottledReplicas::default(),
             local_retention_bytes: None,

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use dohle_config::property::{Scope, own_setting};
-use dohle_config::{BACKUP_TOPICS, ServerConfig, SettingError, Value, is_topic_rule};
+use dohle_config::{BACKUP_TOPICS, FSYNC_ENABLE, ServerConfig, SettingError, Value, is_topic_rule};
 use dohle_metadata::{ConfigResource, Image, features};
 
 use crate::rule_enforcement::RuleEnforcement;
@@ -64,8 +64,10 @@ pub fn check_own_setting(
         return check_enforcement(image, &[]);
     }
 
-    // The selection has to precede the first backup, and has no effect before all nodes know it.
-    if !features::has_dohle_state(image) && property.name != BACKUP_TOPICS {
+    // The selection has to precede the first backup, and has no effect before all nodes know it. A broker that does
+    // not know about syncs makes none.
+    let needs_level = ![BACKUP_TOPICS, FSYNC_ENABLE].contains(&property.name);
+    if needs_level && !features::has_dohle_state(image) {
         return Err(OwnSettingError::Level(property.name));
     }
 

@@ -1,11 +1,9 @@
 //! The effects of a decision.
 
-use std::hash::Hash;
-
 use dohle_protocol::transactions::TransactionCheck;
 use tokio::time::Instant;
 
-use crate::{Allowance, Coordinator, DeferredReply, FlushSubject, ImmediateReplies, Responder};
+use crate::{Allowance, Coordinator, DeferredReply, ImmediateReplies, Responder};
 
 /// A change to the timers of a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,10 +31,6 @@ pub struct Effects<C: Coordinator> {
     pub may_be_split: bool,
     /// Whether the records get batches of their own, which are applied before the next input is decided.
     pub is_applied_first: bool,
-    /// Whether all replicas flush the records.
-    pub needs_flush: bool,
-    /// The subject for whose flushes the replies and completions also wait.
-    pub flush_subject: Option<FlushSubject>,
     /// The producer in whose transaction the records are written, if any.
     pub transaction: Option<TransactionalProducer>,
     /// The offset before which the log's records are deleted, once everything that the log then contains is committed.
@@ -66,8 +60,6 @@ impl<C: Coordinator> Default for Effects<C> {
             completions: Vec::new(),
             may_be_split: false,
             is_applied_first: false,
-            needs_flush: false,
-            flush_subject: None,
             transaction: None,
             redundant_before: None,
             memory: Allowance::default(),
@@ -90,19 +82,6 @@ impl<C: Coordinator> Effects<C> {
     /// settled, so inputs that read it need no turn of their own.
     pub fn apply_before_next_input(&mut self) {
         self.is_applied_first = true;
-    }
-
-    /// Has all replicas flush the decision's records, whatever the topic's settings. It is for rare records that a
-    /// power cut must not lose. Only the decisions about `subject`, such as the id of a group, wait for the disks.
-    pub fn flush(&mut self, subject: &(impl Hash + ?Sized)) {
-        self.needs_flush = true;
-        self.await_flush(subject);
-    }
-
-    /// Lets the decision's replies and completions wait for the earlier flushes of `subject`, also for those of an
-    /// earlier leader. Without any, they only wait for the commit.
-    pub fn await_flush(&mut self, subject: &(impl Hash + ?Sized)) {
-        self.flush_subject = Some(FlushSubject::new(subject));
     }
 
     /// Writes the decision's records as a part of a producer's transaction. They take effect when it commits.

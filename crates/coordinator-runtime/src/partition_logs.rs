@@ -89,22 +89,6 @@ pub trait PartitionLogs: Send + Sync + 'static {
         end_offset: i64,
     ) -> BoxFuture<'_, Result<(), LogAccessError>>;
 
-    /// Has all replicas flush the next batch. It is committed without waiting for that. By default, a log has no disk.
-    fn flush_next_append(&self, _led: LedPartition) {}
-
-    /// Like [`Self::committed`], and also waits until the in-sync replicas have flushed the batches below `end_offset`
-    /// for which [`Self::flush_next_append`] was called.
-    ///
-    /// # Errors
-    /// The same as for [`Self::committed`].
-    fn flushed(
-        &self,
-        led: LedPartition,
-        end_offset: i64,
-    ) -> BoxFuture<'_, Result<(), LogAccessError>> {
-        self.committed(led, end_offset)
-    }
-
     /// Returns the epoch since which this broker has led the partition without interruption, or `None` if it does not
     /// lead, or if this is unknown.
     fn led_since(&self, _partition: i32) -> Option<i32> {

@@ -11,13 +11,11 @@ use dohle_protocol::record_batch::{BatchBuilder, BatchHeader};
 use dohle_protocol::transactions::{TransactionCheck, TransactionMarker};
 use dohle_seams::{Backoff, WallClock};
 use futures_util::future::BoxFuture;
-use futures_util::{FutureExt, TryFutureExt};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use crate::budget::Meter;
 use crate::encoding::EncodedRecords;
-use crate::flushes::PendingFlushes;
 use crate::loader::{LoadError, load};
 use crate::timers::Timers;
 use crate::{
@@ -119,9 +117,7 @@ struct Turn<C: Coordinator> {
     batch: BatchBuilder,
     records: Vec<C::Record>,
     waiting: Vec<DeferredEvent<C>>,
-    waiting_for_flush: Vec<DeferredEvent<C>>,
     transaction: Option<TransactionalProducer>,
-    needs_flush: bool,
 }
 
 impl<C: Coordinator> Turn<C> {
@@ -138,9 +134,7 @@ impl<C: Coordinator> Turn<C> {
             batch,
             records: Vec::new(),
             waiting: Vec::new(),
-            waiting_for_flush: Vec::new(),
             transaction,
-            needs_flush: false,
         }
     }
 }
@@ -154,10 +148,6 @@ struct Shard<C: Coordinator> {
     is_outdated: bool,
     timers: Timers<C::Timer>,
     committing: VecDeque<UncommittedTurn<C>>,
-    /// The turns that wait for a flush. They are apart from the others, so that a slow disk holds up only the decisions
-    /// that need it.
-    flushing: VecDeque<UncommittedTurn<C>>,
-    pending_flushes: PendingFlushes,
     completed: VecDeque<(C::Completion, Result<(), CoordinatorError>)>,
     turn: Turn<C>,
     effects: Effects<C>,
@@ -172,8 +162,6 @@ struct Shard<C: Coordinator> {
 enum Wakeup {
     Stop,
     Committed(Result<(), LogAccessError>),
-    /// A flush has ended. The result has the offset that was waited for.
-    Flushed(Result<i64, LogAccessError>),
     Time,
     Events(usize),
 }
@@ -284,8 +272,6 @@ impl<C: Coordinator> Shard<C> {
             is_outdated: false,
             timers: Timers::default(),
             committing: VecDeque::new(),
-            flushing: VecDeque::new(),
-            pending_flushes: PendingFlushes::inherited(),
             completed: VecDeque::new(),
             turn: Turn::new(options.logs.codec(), None),
             effects: Effects::default(),
@@ -305,7 +291,6 @@ impl<C: Coordinator> Shard<C> {
         let limit = self.options.inputs_per_turn_max;
         let mut inbox = Vec::new();
         let mut watermark: Option<BoxFuture<'_, Result<(), LogAccessError>>> = None;
-        let mut flush: Option<BoxFuture<'_, Result<i64, LogAccessError>>> = None;
         let sleep = tokio::time::sleep_until(Instant::now());
         tokio::pin!(sleep);
 
@@ -313,14 +298,6 @@ impl<C: Coordinator> Shard<C> {
             match (self.committing.front(), &watermark) {
                 (Some(front), None) => watermark = Some(logs.committed(led, front.end_offset)),
                 (None, Some(_)) => watermark = None,
-                _ => {}
-            }
-
-            match (self.flushing.front().map(|front| front.end_offset), &flush) {
-                (Some(end), None) => {
-                    flush = Some(logs.flushed(led, end).map_ok(move |()| end).boxed())
-                }
-                (None, Some(_)) => flush = None,
                 _ => {}
             }
 
@@ -336,9 +313,6 @@ impl<C: Coordinator> Shard<C> {
                 _ = &mut *stop => Wakeup::Stop,
                 result = async { watermark.as_mut().expect("checked by the condition").await }, if watermark.is_some() => {
                     Wakeup::Committed(result)
-                }
-                result = async { flush.as_mut().expect("checked by the condition").await }, if flush.is_some() => {
-                    Wakeup::Flushed(result)
                 }
                 () = &mut sleep, if next_time.is_some() => Wakeup::Time,
                 count = mailbox.recv_many(&mut inbox, limit) => Wakeup::Events(count),
@@ -380,13 +354,6 @@ impl<C: Coordinator> Shard<C> {
                     tracing::debug!(partition, %error, "failed to wait for the high watermark");
                     self.fail_committing(error.into());
                 }
-                Wakeup::Flushed(result) => {
-                    flush = None;
-                    match result {
-                        Ok(end_offset) => self.release_flushed(end_offset),
-                        Err(error) => self.fail_committing(error.into()),
-                    }
-                }
             }
 
             self.finish_turn().await;
@@ -412,13 +379,7 @@ impl<C: Coordinator> Shard<C> {
 
     /// When the next timer or deadline is due.
     fn next_time(&self) -> Option<Instant> {
-        let deadline = self
-            .committing
-            .front()
-            .into_iter()
-            .chain(self.flushing.front())
-            .map(|front| front.deadline)
-            .min();
+        let deadline = self.committing.front().map(|front| front.deadline);
 
         [
             self.timers.next(),
@@ -615,8 +576,6 @@ impl<C: Coordinator> Shard<C> {
 
         let mut records = std::mem::take(&mut self.effects.records);
         let may_be_split = std::mem::take(&mut self.effects.may_be_split);
-        let needs_flush = std::mem::take(&mut self.effects.needs_flush);
-        let flush_subject = self.effects.flush_subject.take();
         let mut transaction = self.effects.transaction.take();
         if records.is_empty() {
             transaction = None;
@@ -648,20 +607,7 @@ impl<C: Coordinator> Shard<C> {
             return;
         }
 
-        if needs_flush && let Some(subject) = flush_subject {
-            let end_offset = self.end_offset + self.turn.records.len() as i64;
-            self.pending_flushes.add(subject, end_offset);
-        }
-
-        let awaits_flush =
-            flush_subject.is_some_and(|subject| self.pending_flushes.may_include(subject));
-        let waiting = if awaits_flush {
-            &mut self.turn.waiting_for_flush
-        } else {
-            &mut self.turn.waiting
-        };
-        waiting.append(&mut self.deferred);
-        self.turn.needs_flush |= needs_flush;
+        self.turn.waiting.append(&mut self.deferred);
 
         if alone || has_own_batch {
             // A failure is reported to the waiting callers.
@@ -748,7 +694,7 @@ impl<C: Coordinator> Shard<C> {
     async fn append_turn(&mut self) -> Result<(), CoordinatorError> {
         self.send_immediate();
 
-        let has_waiting = !self.turn.waiting.is_empty() || !self.turn.waiting_for_flush.is_empty();
+        let has_waiting = !self.turn.waiting.is_empty();
         if self.turn.records.is_empty() && !has_waiting && self.turn.transaction.is_none() {
             return Ok(());
         }
@@ -761,10 +707,6 @@ impl<C: Coordinator> Shard<C> {
                 .transaction
                 .map_or(TransactionCheck::Nothing, |producer| producer.check);
             let transactional_producer_id = turn.transaction.map(|producer| producer.producer_id);
-
-            if turn.needs_flush {
-                self.options.logs.flush_next_append(self.options.led);
-            }
 
             match self.append(batch, check).await {
                 Ok(range) => {
@@ -782,28 +724,13 @@ impl<C: Coordinator> Shard<C> {
                     tracing::warn!(partition = self.options.led.partition, %error, "failed to append coordinator records");
                     let error = CoordinatorError::from(error);
                     self.fail(turn.waiting, error);
-                    self.fail(turn.waiting_for_flush, error);
                     return Err(error);
                 }
             }
         }
 
-        if !turn.waiting_for_flush.is_empty() {
-            self.flushing
-                .push_back(self.uncommitted(turn.waiting_for_flush));
-        }
-
         self.wait_for_commit(turn.waiting);
         Ok(())
-    }
-
-    /// Work that waits for everything that is in the log now.
-    fn uncommitted(&self, waiting: Vec<DeferredEvent<C>>) -> UncommittedTurn<C> {
-        UncommittedTurn {
-            end_offset: self.end_offset,
-            deadline: Instant::now() + self.options.commit_timeout,
-            waiting,
-        }
     }
 
     /// Releases `waiting` once everything in the log is committed.
@@ -814,7 +741,11 @@ impl<C: Coordinator> Shard<C> {
 
         match self.committing.back_mut() {
             Some(back) if back.end_offset == self.end_offset => back.waiting.extend(waiting),
-            _ => self.committing.push_back(self.uncommitted(waiting)),
+            _ => self.committing.push_back(UncommittedTurn {
+                end_offset: self.end_offset,
+                deadline: Instant::now() + self.options.commit_timeout,
+                waiting,
+            }),
         }
 
         self.release();
@@ -856,18 +787,6 @@ impl<C: Coordinator> Shard<C> {
         }
     }
 
-    /// Releases what has waited for the flushes up to `end_offset`.
-    fn release_flushed(&mut self, end_offset: i64) {
-        self.pending_flushes.finish_below(end_offset);
-
-        while let Some(front) = self
-            .flushing
-            .pop_front_if(|front| front.end_offset <= end_offset)
-        {
-            self.succeed(front.waiting);
-        }
-    }
-
     fn succeed(&mut self, waiting: Vec<DeferredEvent<C>>) {
         for waiting in waiting {
             match waiting {
@@ -895,11 +814,7 @@ impl<C: Coordinator> Shard<C> {
     }
 
     fn fail_committing(&mut self, error: CoordinatorError) {
-        while let Some(front) = self
-            .committing
-            .pop_front()
-            .or_else(|| self.flushing.pop_front())
-        {
+        while let Some(front) = self.committing.pop_front() {
             self.fail(front.waiting, error);
         }
     }
@@ -908,11 +823,7 @@ impl<C: Coordinator> Shard<C> {
     /// callers just will not be notified.
     fn fail_overdue(&mut self, now: Instant) {
         let is_overdue = |front: &mut UncommittedTurn<C>| front.deadline <= now;
-        while let Some(front) = self
-            .committing
-            .pop_front_if(is_overdue)
-            .or_else(|| self.flushing.pop_front_if(is_overdue))
-        {
+        while let Some(front) = self.committing.pop_front_if(is_overdue) {
             self.fail(front.waiting, CoordinatorError::NotAvailable);
         }
     }

@@ -43,10 +43,6 @@ enum Request {
     /// Adds if there is memory: the total is the size of the state, and the estimate is twice too high. Replies with
     /// what was added.
     Grow(u8),
-    /// Adds 1 in a record that must be flushed for this subject.
-    AddFlushed(&'static str),
-    /// Reads after the flushes of this subject.
-    GetFlushed(&'static str),
     AddInTransaction(i64),
     AddMany(i64, bool),
     Get,
@@ -113,15 +109,6 @@ impl Coordinator for Counter {
                 }
                 effects.reply(responder, Reply::Total(if fits { bytes.into() } else { 0 }));
             }
-            Input::Request((Request::AddFlushed(subject), responder)) => {
-                effects.append(1);
-                effects.flush(subject);
-                effects.reply(responder, Reply::Total(1));
-            }
-            Input::Request((Request::GetFlushed(subject), responder)) => {
-                effects.await_flush(subject);
-                effects.reply(responder, Reply::Total(self.total));
-            }
             Input::Request((Request::AddInTransaction(amount), responder)) => {
                 effects.append(amount);
                 effects.write_in_transaction(PRODUCER);
@@ -182,8 +169,6 @@ struct LedLogs {
     failing_reads: AtomicUsize,
     /// Whether the log has the next batch already, and answers with its last offset.
     has_next_batch: AtomicBool,
-    /// No flush ends while a test holds this lock.
-    disk: tokio::sync::Mutex<()>,
 }
 
 impl PartitionLogs for LedLogs {
@@ -213,17 +198,6 @@ impl PartitionLogs for LedLogs {
         end_offset: i64,
     ) -> BoxFuture<'_, Result<(), LogAccessError>> {
         self.logs.committed(led, end_offset)
-    }
-
-    fn flushed(
-        &self,
-        led: LedPartition,
-        end_offset: i64,
-    ) -> BoxFuture<'_, Result<(), LogAccessError>> {
-        Box::pin(async move {
-            let _disk = self.disk.lock().await;
-            self.logs.committed(led, end_offset).await
-        })
     }
 
     fn led_since(&self, _partition: i32) -> Option<i32> {
@@ -896,46 +870,4 @@ async fn shard_counts_while_it_is_loaded_even_beyond_the_budget() {
 
     fixture.runtime.shutdown().await;
     assert_eq!(budget.used_bytes(), 0);
-}
-
-#[tokio::test(start_paused = true)]
-async fn flush_holds_up_its_subject_also_in_retries_and_at_the_next_leader() {
-    const TIMED_OUT: Result<Reply, CoordinatorError> = Err(CoordinatorError::NotAvailable);
-
-    let fixture = Fixture::started().await;
-    fixture.ask(Request::AddFlushed("billing")).await.unwrap();
-
-    let slow_disk = fixture.led.disk.lock().await;
-    assert_eq!(
-        fixture.ask(Request::AddFlushed("printing")).await,
-        TIMED_OUT
-    );
-    assert_eq!(
-        fixture.ask(Request::GetFlushed("printing")).await,
-        TIMED_OUT
-    );
-    assert_eq!(
-        fixture.ask(Request::GetFlushed("billing")).await,
-        Ok(Reply::Total(2))
-    );
-
-    fixture.runtime.resigned(0, Some(1));
-    fixture.elect(2).await;
-    assert_eq!(
-        fixture.ask(Request::GetFlushed("printing")).await,
-        TIMED_OUT
-    );
-    assert_eq!(fixture.ask(Request::Get).await, Ok(Reply::Total(2)));
-
-    drop(slow_disk);
-    assert_eq!(
-        fixture.ask(Request::GetFlushed("printing")).await,
-        Ok(Reply::Total(2))
-    );
-
-    let _slow_again = fixture.led.disk.lock().await;
-    assert_eq!(
-        fixture.ask(Request::GetFlushed("printing")).await,
-        Ok(Reply::Total(2))
-    );
 }

@@ -25,7 +25,6 @@ fn head_for(asked: &FetchPartition) -> FetchPartitionHead {
         diverging_epoch: is_odd.then_some((asked.last_fetched_epoch, asked.fetch_offset)),
         current_leader: (asked.current_leader_epoch > 0).then_some((1, asked.current_leader_epoch)),
         preferred_read_replica: is_odd.then_some(asked.partition),
-        flush_offset: is_odd.then_some(asked.fetch_offset),
     }
 }
 
@@ -120,7 +119,6 @@ pub fn run(data: &[u8]) {
                     (leader.leader_id, leader.leader_epoch),
                     head.current_leader.unwrap_or((-1, -1))
                 );
-                assert_eq!(partition.flush_offset, head.flush_offset.unwrap_or(-1));
             }
         }
     }

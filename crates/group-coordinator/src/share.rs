@@ -14,7 +14,6 @@ pub(crate) mod describe;
 pub(crate) mod group;
 pub(crate) mod heartbeat;
 pub(crate) mod initialization;
-pub(crate) mod lost_state;
 pub(crate) mod manager;
 pub(crate) mod persister;
 pub(crate) mod records;

@@ -80,7 +80,7 @@ impl PartitionLog {
     ) -> Vec<AppendResult> {
         let mut results: Vec<Option<AppendResult>> = vec![None; batches.len()];
 
-        if self.unflushed_records == 0 {
+        if !self.has_unflushed_records {
             self.unflushed_since_ms = now_ms;
         }
 
@@ -320,7 +320,7 @@ impl PartitionLog {
         for (index, header) in write.pending.drain(..) {
             let position = BatchPosition::new(&header, end);
             end += position.size_bytes() as u64;
-            self.unflushed_records += i64::from(header.record_count);
+            self.has_unflushed_records = true;
 
             results[index] = Some(Ok(LogAppendInfo {
                 base_offset: position.base_offset,

@@ -64,7 +64,7 @@ impl Durability {
 }
 
 /// The position in a segment from which the journal can continue: the bytes before it are durable, and so are the
-/// earlier segments, the names of the files and the leader epochs. Only a flush can establish that.
+/// earlier segments and the names of the files. Only a flush can establish that.
 #[derive(Debug)]
 pub(crate) struct DurableBytes(AtomicU64);
 

@@ -74,7 +74,7 @@ impl PartitionLog {
         let records = &*sequence_repair::repair_fetched(&self.topic_partition, records);
         self.verifications.forget();
 
-        if self.unflushed_records == 0 {
+        if !self.has_unflushed_records {
             self.unflushed_since_ms = now_ms;
         }
 
@@ -224,7 +224,7 @@ impl PartitionLog {
         for header in &headers {
             let position = BatchPosition::new(header, end);
             end += position.size_bytes() as u64;
-            self.unflushed_records += i64::from(header.record_count);
+            self.has_unflushed_records = true;
 
             let (batch, after) = rest.split_at(position.size_bytes());
             rest = after;

@@ -1,7 +1,8 @@
 //! The start offset of each leader epoch (KIP-101), stored in `leader-epoch-checkpoint`.
 //!
-//! The file is replaced without a sync, and synced by the next flush of the log. After a crash it therefore covers at
-//! least the records below the recovery point. The epochs of recovered records are taken from the batches.
+//! The file is replaced without a sync, and synced by the next flush of the log or checkpoint of the journal. After a
+//! crash it therefore covers at least the records below the recovery point. The epochs of recovered records are taken
+//! from the batches.
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -11,6 +12,7 @@ use dohle_model::{LeaderEpoch, Offset};
 use dohle_seams::{Disk, OpenMode};
 
 use crate::checkpoint;
+use crate::flush::lost;
 
 /// The epochs of a log, in ascending order of epoch and start offset.
 #[derive(Clone, Debug)]
@@ -28,6 +30,8 @@ enum FileState {
     Stale,
     /// The file contains the current entries.
     Written,
+    /// Like `Written`, and epochs have only been added since the last sync. A replay of the journal can add them again.
+    Extended,
     /// The file contains the current entries and is synced.
     Synced,
 }
@@ -123,7 +127,7 @@ impl LeaderEpochs {
             self.write()?;
         }
 
-        let unsynced = self.state == FileState::Written;
+        let unsynced = !self.is_synced();
 
         // Only flushes call this, one at a time. If a flush fails, the log directory goes offline.
         self.state = FileState::Synced;
@@ -133,6 +137,27 @@ impl LeaderEpochs {
     /// Whether [`Self::file_to_sync`] returns nothing.
     pub(crate) fn is_synced(&self) -> bool {
         self.state == FileState::Synced
+    }
+
+    /// Whether the batches in the journal would restore what a power cut can take from the file.
+    pub(crate) fn suits_journal(&self) -> bool {
+        matches!(self.state, FileState::Extended | FileState::Synced)
+    }
+
+    /// Syncs the file as it is, and its name. Blocks.
+    pub(crate) fn sync_file(&self) -> io::Result<()> {
+        let file = self.disk.open(&self.path, OpenMode::Read)?;
+        file.sync().map_err(lost)?;
+
+        let folder = self.path.parent().expect("the file is in a folder");
+        self.disk.sync_directory(folder)
+    }
+
+    /// Notes that [`Self::sync_file`] has succeeded after `epoch` was added.
+    pub(crate) fn on_extension_synced(&mut self, epoch: LeaderEpoch) {
+        if self.state == FileState::Extended && self.latest() == Some(epoch) {
+            self.state = FileState::Synced;
+        }
     }
 
     /// Notes that the file returned by [`Self::file_to_sync`] may not have been synced.
@@ -175,9 +200,15 @@ impl LeaderEpochs {
             return Ok(());
         }
 
+        let is_extension = self.suits_journal();
         self.entries.retain(|(_, begun)| *begun < start);
         self.entries.push((epoch, start));
-        self.write()
+        self.write()?;
+
+        if is_extension {
+            self.state = FileState::Extended;
+        }
+        Ok(())
     }
 
     /// Returns the epoch at `offset`.

@@ -195,8 +195,6 @@ pub struct LogReader {
     /// The first offset of the oldest open transaction, or `i64::MAX`.
     pub(crate) first_open_transaction: AtomicI64,
     pub(crate) durability: Durability,
-    /// See [`Self::flush_offset`].
-    pub(crate) flush_offset: AtomicI64,
     /// The leader epochs. Never locked while a file is written: data workers read them, and a disk may hang.
     pub(crate) epochs: RwLock<LeaderEpochs>,
     /// The epoch that the file of the epochs had for the last record when the log was opened, before a recovery added
@@ -226,7 +224,6 @@ impl LogReader {
             cleaned_end: AtomicI64::new(cleaned_end.min(log_end_offset).0),
             first_open_transaction: AtomicI64::new(i64::MAX),
             durability: Durability::default(),
-            flush_offset: AtomicI64::new(0),
             epochs: RwLock::new(epochs),
             stored_last_epoch: None,
             remote: RemoteState::default(),
@@ -240,25 +237,6 @@ impl LogReader {
     #[must_use]
     pub fn durable_end(&self) -> Offset {
         self.durability.durable_end()
-    }
-
-    /// The records below this offset need a flush as soon as they are appended, whatever the topic's settings. It is
-    /// not stored, so it begins at 0.
-    #[must_use]
-    pub fn flush_offset(&self) -> Offset {
-        Offset(self.flush_offset.load(Ordering::Acquire))
-    }
-
-    /// The first record below [`Self::flush_offset`] that is not durable yet, if there is one.
-    #[must_use]
-    pub fn unflushed_offset(&self) -> Option<Offset> {
-        let durable_end = self.durable_end();
-        (durable_end < self.flush_offset().min(self.log_end_offset())).then_some(durable_end)
-    }
-
-    /// Raises [`Self::flush_offset`].
-    pub fn require_flush_below(&self, offset: Offset) {
-        self.flush_offset.fetch_max(offset.0, Ordering::AcqRel);
     }
 
     /// Returns the first readable offset.

@@ -60,7 +60,8 @@ pub struct PartitionLog {
     pub(crate) verifications: VerificationStates,
     /// The log's part of the budget for producers. `None` if the memory of the node has no limit.
     pub(crate) account: Option<Box<ProducerAccount>>,
-    pub(crate) unflushed_records: i64,
+    /// Whether there are records that no flush and no tail for the journal has included.
+    pub(crate) has_unflushed_records: bool,
     /// When the oldest unflushed record was appended.
     pub(crate) unflushed_since_ms: i64,
     /// Whether files were created, renamed or removed since the last sync of the folder.
@@ -143,7 +144,7 @@ impl PartitionLog {
             producers: Box::new(loaded.producers),
             verifications: VerificationStates::default(),
             account,
-            unflushed_records: 0,
+            has_unflushed_records: false,
             unflushed_since_ms: options.now_ms,
             names_changed: loaded.names_changed,
             snapshot_offset: if loaded.is_intact {
@@ -230,7 +231,7 @@ impl PartitionLog {
         self.reader.durability.on_replaced(start);
         self.reader.cleaned_end.store(start.0, Ordering::Release);
         self.truncations = self.truncations.wrapping_add(1);
-        self.unflushed_records = 0;
+        self.has_unflushed_records = false;
         self.snapshot_offset = NO_SNAPSHOT;
         self.names_changed = false;
     }
@@ -466,9 +467,18 @@ impl PartitionLog {
     /// Whether `flush.messages` or `flush.ms` requires a flush now.
     #[must_use]
     pub fn needs_flush(&self, now_ms: i64) -> bool {
-        self.unflushed_records > 0
-            && (self.unflushed_records >= self.config.flush_messages
-                || now_ms.saturating_sub(self.unflushed_since_ms) >= self.config.flush_ms)
+        // Records that are on their way to the disk count, too.
+        let at_risk = self.reader.log_end_offset().0 - self.reader.durable_end().0;
+        let age_ms = now_ms.saturating_sub(self.unflushed_since_ms);
+
+        self.has_unflushed_records
+            && (at_risk >= self.config.flush_messages || age_ms >= self.config.flush_ms)
+    }
+
+    /// Whether `log.fsync.enable` applies, and the log has records that are not durable.
+    #[must_use]
+    pub fn needs_fsync(&self) -> bool {
+        self.config.fsync_enable && self.reader.durable_end() < self.reader.log_end_offset()
     }
 
     /// Returns the work that makes all records in the log durable. Only one may be in progress at a time.
@@ -500,7 +510,7 @@ impl PartitionLog {
             Ok(files)
         })();
 
-        self.unflushed_records = 0;
+        self.has_unflushed_records = false;
 
         let names_changed = std::mem::take(&mut self.names_changed) || epochs_replaced;
         if names_changed {
@@ -526,7 +536,7 @@ impl PartitionLog {
     pub fn on_flushed(&mut self, flushed: FlushResult) -> bool {
         if flushed.truncations != self.truncations {
             // The offsets may belong to other records by now, which the flush did not cover.
-            self.unflushed_records = self.unflushed_records.max(1);
+            self.has_unflushed_records = true;
             return false;
         }
 
@@ -549,7 +559,7 @@ impl PartitionLog {
 
     /// Prepares another attempt after a flush that did not run to its end.
     pub fn on_flush_failed(&mut self) {
-        self.unflushed_records = self.unflushed_records.max(1);
+        self.has_unflushed_records = true;
         self.names_changed = true;
         self.reader.epochs.write().on_sync_failed();
     }

@@ -7,7 +7,7 @@ mod tests;
 
 use std::io::{BufRead, Write};
 use std::net::{TcpStream, ToSocketAddrs};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -96,8 +96,9 @@ struct LockedNode {
 }
 
 impl LockedNode {
-    fn open(disk: &Arc<dyn Disk>, path: &Path) -> anyhow::Result<Self> {
-        let directory = LogDirectory::open(Arc::clone(disk), path)?;
+    /// A replay of the journal also looks for its folders in `log_dirs`.
+    fn open(disk: &Arc<dyn Disk>, path: &Path, log_dirs: &[PathBuf]) -> anyhow::Result<Self> {
+        let directory = LogDirectory::open_among(Arc::clone(disk), path, log_dirs)?;
         let cluster_id = directory.meta().cluster_id.clone();
         Ok(Self {
             directory,
@@ -110,7 +111,7 @@ impl LockedNode {
     }
 
     fn of(disk: &Arc<dyn Disk>, config: &ServerConfig) -> anyhow::Result<Self> {
-        let locked = Self::open(disk, &config.metadata_log_dir)?;
+        let locked = Self::open(disk, &config.metadata_log_dir, &config.log_dirs)?;
         let owner = locked.directory.meta().node_id;
         if owner != config.node_id.0 {
             bail!(
@@ -388,7 +389,7 @@ fn read_source(
 
     let mut found = None;
     ownership::keep(directory, || {
-        let source = LockedNode::open(&machine.disk, directory)?;
+        let source = LockedNode::open(&machine.disk, directory, &[])?;
         if source.node.cluster_id != own.cluster_id {
             bail!(
                 "{} belongs to cluster {}, and this node to {}: format it with the former id",

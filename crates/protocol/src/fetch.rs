@@ -9,7 +9,6 @@ use crate::wire::Writer;
 const FLEXIBLE_FROM: i16 = 12;
 const TOPIC_IDS_FROM: i16 = 13;
 const NODE_ENDPOINTS_FROM: i16 = 16;
-const FLUSH_OFFSET_TAG: u32 = 10_000;
 
 /// The fields of a partition that precede its records.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,8 +32,6 @@ pub struct FetchPartitionHead {
     pub current_leader: Option<(i32, i32)>,
     /// The replica from which the consumer should read instead, if there is a closer one (from version 11 on).
     pub preferred_read_replica: Option<i32>,
-    /// The offset below which a follower has to flush the records (Dohle's own field, from version 12 on).
-    pub flush_offset: Option<i64>,
 }
 
 impl FetchPartitionHead {
@@ -51,7 +48,6 @@ impl FetchPartitionHead {
             diverging_epoch: None,
             current_leader: None,
             preferred_read_replica: None,
-            flush_offset: None,
         }
     }
 }
@@ -155,7 +151,6 @@ impl FetchEncoder {
         let tagged = [
             head.diverging_epoch.is_some(),
             head.current_leader.is_some(),
-            head.flush_offset.is_some(),
         ];
         writer.unsigned_varint(tagged.into_iter().map(u32::from).sum());
 
@@ -173,10 +168,6 @@ impl FetchEncoder {
                 writer.int32(epoch);
                 writer.unsigned_varint(0);
             });
-        }
-
-        if let Some(offset) = head.flush_offset {
-            writer.tagged_field(FLUSH_OFFSET_TAG, |writer| writer.int64(offset));
         }
     }
 

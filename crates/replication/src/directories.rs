@@ -8,6 +8,7 @@ pub(crate) mod folders;
 pub(crate) mod hosted_directory;
 pub(crate) mod journaling;
 pub(crate) mod set_aside;
+pub(crate) mod slow_syncs;
 pub(crate) mod spare_space;
 
 use std::path::PathBuf;

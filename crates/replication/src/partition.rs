@@ -477,13 +477,25 @@ impl Partition {
             leader.set_min_insync_replicas(config.min_insync_replicas);
         }
 
-        let was_tiered = self.config.swap(Arc::clone(&config)).remote_storage_enable;
-        if was_tiered != config.remote_storage_enable {
+        let before = self.config.swap(Arc::clone(&config));
+        if before.remote_storage_enable != config.remote_storage_enable {
             // A follower now reports another start.
             self.mark();
         }
+        if before.fsync_enable != config.fsync_enable {
+            // A follower may no longer have to wait for its disk.
+            self.wake_watchers();
+        }
 
-        self.with_open_log(|log| log.update_config(config));
+        let needs_fsync = self.with_open_log(|log| {
+            log.update_config(config);
+            log.needs_fsync()
+        });
+        if needs_fsync == Some(true) {
+            // The setting may be new, so that no append has asked for this.
+            self.flush_in_background();
+        }
+
         self.advance_high_watermark();
     }
 

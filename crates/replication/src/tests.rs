@@ -70,6 +70,14 @@ pub(crate) fn topic_partition() -> TopicPartition {
     }
 }
 
+/// The settings with which an append is committed at once.
+pub(crate) fn unsynced() -> TopicConfig {
+    TopicConfig {
+        fsync_enable: false,
+        ..TopicConfig::default()
+    }
+}
+
 /// Must be called inside a runtime with a paused clock.
 pub(crate) fn fixture(config: TopicConfig) -> Fixture {
     seeded_fixture(1, config)

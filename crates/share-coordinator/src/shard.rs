@@ -17,7 +17,7 @@ use crate::records::{RecordValue, ShareRecord, ShareUpdate};
 use crate::state::{self, StoredState};
 use crate::{
     InitialState, ShareCoordinatorConfig, SharePartitionKey, ShareState, ShareStateError,
-    StateSummary, StateUpdate, UNINITIALIZED_START_OFFSET,
+    StateSummary, StateUpdate,
 };
 
 const TRUNCATION_RECHECK_DELAY: Duration = Duration::from_millis(500);
@@ -101,11 +101,6 @@ impl ShareShard {
         now_ms: i64,
         effects: &mut Effects<Self>,
     ) {
-        let is_initialization = matches!(operation, Operation::Initialize(..));
-
-        // Any reply may reveal a start offset that is not on all disks yet, even the reply to a retry.
-        effects.await_flush(&key);
-
         let value = match operation {
             Operation::Initialize(state, responder) => answer(
                 self.initialize(&key, state, now_ms, &mut effects.memory),
@@ -129,21 +124,9 @@ impl ShareShard {
         };
 
         if let Some(value) = value {
-            // If a power cut loses any other record, jobs are only repeated. Without one of these, the group would skip
-            // jobs: those that a reset has brought back, or all that wait, by `share.auto.offset.reset`.
-            if has_start_offset(&value) && (is_initialization || self.lacks_start_offset(&key)) {
-                effects.flush(&key);
-            }
-
             self.unapplied.insert(key.clone());
             effects.append(ShareRecord { key, value });
         }
-    }
-
-    fn lacks_start_offset(&self, key: &SharePartitionKey) -> bool {
-        self.states
-            .get(key)
-            .is_none_or(|state| state.summary().start_offset == UNINITIALIZED_START_OFFSET)
     }
 
     // The operations check their conditions in Kafka's order, which determines the error if several fail.
@@ -404,14 +387,6 @@ fn answer<T: Send + 'static>(
     };
     effects.reply(responder, reply);
     value
-}
-
-fn has_start_offset(value: &RecordValue) -> bool {
-    match value {
-        RecordValue::Snapshot(snapshot) => snapshot.start_offset != UNINITIALIZED_START_OFFSET,
-        RecordValue::Update(update) => update.start_offset != UNINITIALIZED_START_OFFSET,
-        RecordValue::Tombstone => false,
-    }
 }
 
 /// The memory of a share partition without batches.

@@ -33,7 +33,7 @@ fn abort_after_power_cut() -> Result<()> {
     let address = broker.bootstrap();
     {
         let observer = Observer::new(&address)?;
-        observer.create_topic(TOPIC, 1, &[("flush.messages", "1")])?;
+        observer.create_topic(TOPIC, 1, &[])?;
         observer.send_numbered(TOPIC, 0, "before", 1)?;
         observer.commit(GROUP, TOPIC, &[(0, 0, "")])?;
         leave_transaction_open(&address)?;
@@ -41,11 +41,8 @@ fn abort_after_power_cut() -> Result<()> {
     }
 
     // Its coordinator knows the transaction, so it does not hang yet.
-    let report = run(&broker, "status", 0, "[internal-topic-unsynced]")?;
-    ensure!(
-        report.contains("log.flush.interval.messages=1") && !report.contains("hanging"),
-        "{report}"
-    );
+    let report = run(&broker, "status", 0, "")?;
+    ensure!(!report.contains("hanging"), "{report}");
 
     broker.kill();
     lose_transaction_log(&broker)?;

@@ -17,6 +17,8 @@ pub(crate) struct Dohle {
     name: String,
     role: Role,
     program: Program,
+    /// A line of properties that all its nodes have.
+    setting: &'static str,
 }
 
 impl Dohle {
@@ -35,7 +37,18 @@ impl Dohle {
             name: "dohle".to_owned(),
             role: Role::Ours,
             program: Program::Dohle(absolute(binary)?),
+            setting: "",
         })
+    }
+
+    /// The same build as a peer that does not sync.
+    pub(crate) fn unsynced(self) -> Self {
+        Self {
+            name: "unsynced".to_owned(),
+            role: Role::Peer,
+            setting: "log.fsync.enable=false",
+            ..self
+        }
     }
 
     /// Creates a launcher for another build, from `NAME=FILE`.
@@ -68,7 +81,10 @@ impl Launcher for Dohle {
         let settings = COMMON_SETTINGS
             .map(|(name, value)| format!(" --override {name}={value}"))
             .concat();
-        format!("dohle server --listen HOST:PORT --data FOLDER{settings}")
+        let own = self.setting.lines().flat_map(|line| [" --override ", line]);
+        let own = String::from_iter(own);
+
+        format!("dohle server --listen HOST:PORT --data FOLDER{settings}{own}")
     }
 
     fn start(&self, folder: &Path, address: SocketAddr) -> Result<Running> {
@@ -106,7 +122,8 @@ impl Launcher for Dohle {
     fn builder(&self, folder: &Path, nodes: &[(i32, Roles)]) -> Result<Builder> {
         Ok(
             Builder::new(absolute(folder)?, &self.program, nodes.iter().copied())
-                .settings(&common_settings()),
+                .settings(&common_settings())
+                .settings(self.setting),
         )
     }
 }

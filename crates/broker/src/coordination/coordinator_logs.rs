@@ -102,35 +102,12 @@ impl CoordinatorLogs {
         committed_in(&partition, led)?;
         Ok(partition)
     }
-
-    /// Waits until `progress` has reached `end_offset`.
-    async fn reached(
-        &self,
-        led: LedPartition,
-        end_offset: i64,
-        progress: fn(&Partition, LedPartition) -> Result<i64, LogAccessError>,
-    ) -> Result<(), LogAccessError> {
-        let partition = self.partition(led.partition)?;
-        let watching = PartitionWatch::new(&partition);
-        while progress(&partition, led)? < end_offset {
-            watching.waiter.woken().await;
-        }
-        Ok(())
-    }
 }
 
 /// The high watermark, provided that the leadership lasts.
 fn committed_in(partition: &Partition, led: LedPartition) -> Result<i64, LogAccessError> {
     let committed = partition.committed_in(LeaderEpoch(led.leader_epoch));
     committed
-        .map(|offset| offset.0)
-        .map_err(|error| access_error(&error))
-}
-
-/// See [`Partition::flushed_in`].
-fn flushed_in(partition: &Partition, led: LedPartition) -> Result<i64, LogAccessError> {
-    let flushed = partition.flushed_in(LeaderEpoch(led.leader_epoch));
-    flushed
         .map(|offset| offset.0)
         .map_err(|error| access_error(&error))
 }
@@ -307,23 +284,14 @@ impl PartitionLogs for CoordinatorLogs {
         led: LedPartition,
         end_offset: i64,
     ) -> BoxFuture<'_, Result<(), LogAccessError>> {
-        Box::pin(self.reached(led, end_offset, committed_in))
-    }
-
-    fn flushed(
-        &self,
-        led: LedPartition,
-        end_offset: i64,
-    ) -> BoxFuture<'_, Result<(), LogAccessError>> {
-        Box::pin(self.reached(led, end_offset, flushed_in))
-    }
-
-    fn flush_next_append(&self, led: LedPartition) {
-        // Otherwise the append fails.
-        if let Ok(partition) = self.led_partition(led) {
-            let reader = partition.reader();
-            reader.require_flush_below(reader.log_end_offset().plus(1));
-        }
+        Box::pin(async move {
+            let partition = self.partition(led.partition)?;
+            let watching = PartitionWatch::new(&partition);
+            while committed_in(&partition, led)? < end_offset {
+                watching.waiter.woken().await;
+            }
+            Ok(())
+        })
     }
 
     fn led_since(&self, partition: i32) -> Option<i32> {

@@ -607,12 +607,6 @@ impl FetchOperation {
             Ok(slice) => {
                 result.is_urgent |= slice.size_bytes > 0 && slice.more_follows;
                 result.records = Some(slice).filter(|slice| slice.size_bytes > 0);
-
-                if self.limits.follower.is_some() {
-                    // The flush offset is raised before the append, so it must be read after the records.
-                    result.head.flush_offset =
-                        Some(reader.flush_offset().0).filter(|end| *end > offset.0);
-                }
             }
             Err(ReadError::NotInMemory) => result.is_unread = true,
             Err(ReadError::Remote(RemoteError::Downloading)) => result.is_downloading = true,
@@ -716,8 +710,6 @@ impl FetchOperation {
                 let fetch = FollowerFetch {
                     broker_epoch: epoch,
                     log_start_offset: (log_start_offset >= 0).then_some(Offset(log_start_offset)),
-                    unflushed_offset: Some(Offset(target.position.unflushed_offset))
-                        .filter(|offset| offset.0 >= 0),
                     is_eligible,
                     ..FollowerFetch::new(id, followed_epoch, Offset(target.position.offset))
                 };

@@ -49,8 +49,6 @@ pub(crate) struct FetchPosition {
     pub(crate) log_start_offset: i64,
     /// The high watermark that a follower knows; the largest number for a consumer.
     pub(crate) high_watermark: i64,
-    /// The first record that a follower has yet to flush for a coordinator, or -1.
-    pub(crate) unflushed_offset: i64,
     /// The maximum size of the records in bytes.
     pub(crate) max_bytes: i32,
     /// The leader epoch known to the client, or -1.
@@ -612,7 +610,6 @@ mod tests {
             offset,
             log_start_offset: -1,
             high_watermark: i64::MAX,
-            unflushed_offset: -1,
             max_bytes: 1,
             current_leader_epoch: -1,
             last_fetched_epoch: -1,

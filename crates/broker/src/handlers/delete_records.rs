@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
 use crate::authorization::api::{Api, Authorization};
+use crate::fetching::sole_replicas::SyncingEnds;
 use crate::records::deletion::{DeletionResult, delete_records};
 
 impl Api for DeleteRecordsRequest {
@@ -90,7 +91,10 @@ pub(crate) async fn handle(
     }
 
     let broker = Arc::clone(context.broker);
+    let syncing = SyncingEnds::of(deletable.iter().map(|(_, partition, _)| partition));
     Answer::Later(Box::pin(async move {
+        syncing.committed().await;
+
         let (keys, asked): (Vec<PartitionKey>, Vec<_>) = deletable
             .into_iter()
             .map(|(key, partition, before)| (key, (partition, before)))

@@ -1,5 +1,5 @@
 //! DescribeDamage (API key 10028, ours): tells the console and `dohle status` which records the replicas of this broker
-//! lack, how its checks are doing, and what it has set aside.
+//! lack, how its checks and syncs are doing, and what it has set aside.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -67,6 +67,10 @@ pub(crate) async fn handle(
         partition_index: it.partition.0,
     });
 
+    let fsync_enable = context.broker.effective.load().topic_defaults.fsync_enable;
+    let directories = replicas.directories().iter();
+    let slow = directories.filter(|it| fsync_enable && it.is_too_slow());
+
     let mut response = DescribeDamageResponse {
         error_code: ErrorCode::None.code(),
         omitted_entries: count(damage.len().saturating_sub(ENTRIES_MAX)),
@@ -82,6 +86,8 @@ pub(crate) async fn handle(
                 .map(|it| it.set_aside_sizes().last_copy_bytes())
                 .sum(),
         ),
+        fsync_enable: fsync_enable.into(),
+        slow_log_dirs: slow.map(|it| it.path().display().to_string()).collect(),
         ..DescribeDamageResponse::default()
     };
 

@@ -21,6 +21,7 @@ use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
 use crate::authorization::api::{Api, Authorization};
 use crate::fetching::cold_read::offset_for_timestamp;
+use crate::fetching::sole_replicas::SyncingEnds;
 
 impl Api for ListOffsetsRequest {
     fn authorize(&mut self, access: &Access, _: i16) -> Authorization<ListOffsetsResponse> {
@@ -134,9 +135,13 @@ pub(crate) async fn handle(
         respond(asked.partition_index, answer)
     };
 
+    let requested = topics.iter().flat_map(|(_, partitions)| partitions);
+    let up_to_end = requested.filter(|(asked, _)| asked.timestamp != EARLIEST);
+    let syncing = SyncingEnds::of(up_to_end.filter_map(|(_, it)| it.as_ref().ok()));
+
     // Other timestamps are answered from memory.
     let mut all_asked = request.topics.iter().flat_map(|topic| &topic.partitions);
-    if !all_asked.any(|asked| is_looked_up(asked.timestamp)) {
+    if syncing.is_empty() && !all_asked.any(|asked| is_looked_up(asked.timestamp)) {
         let answer =
             |(name, partitions): (String, Vec<RequestedPartition>)| ListOffsetsTopicResponse {
                 name,
@@ -165,6 +170,8 @@ pub(crate) async fn handle(
 
     // Lookups by timestamp may have to read the disk, which must not block a worker.
     Answer::Later(Box::pin(async move {
+        syncing.committed().await;
+
         let first_look = move |requested| (look_up(&requested), requested);
         let mut answers = run_for_topics(
             topics,

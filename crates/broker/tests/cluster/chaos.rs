@@ -307,8 +307,8 @@ fn damaged_replicas_are_repaired_after_random_faults() {
 }
 
 #[test]
-fn power_cuts_take_nothing_from_brokers_that_sync_each_write() {
-    run_seeds(0, 1, |seed| synced_scenario(seed, 2));
+fn power_cuts_take_nothing_by_default() {
+    run_seeds(0, 2, |seed| synced_scenario(seed, 2));
 }
 
 #[test]
@@ -393,8 +393,8 @@ fn simulate_damage() {
 #[test]
 #[ignore = "run it with `make simulate-power-cuts`"]
 fn simulate_power_cuts() {
-    run_as_told(|seed| match seed % 3 {
-        0 => synced_scenario(seed, 2 + seed / 3 % 4),
-        _ => unsynced_scenario(seed, 1 + seed / 12 % 4),
+    run_as_told(|seed| match seed % 7 {
+        6 => unsynced_scenario(seed, 1 + seed / 28 % 4),
+        _ => synced_scenario(seed, 2 + seed % 4),
     });
 }

@@ -188,7 +188,7 @@ impl<'a> Ongoing<'a> {
             Fault::Kill(node) | Fault::Stop(node) => cluster.kill(node),
             Fault::PowerCut(node) => {
                 cluster.kill(node);
-                cluster.disk(node).power_loss();
+                cluster.disk(node).power_loss_in_any_order();
             }
             Fault::RestartAll => cluster.begin_restart_of_all(),
             Fault::Pause(node) => cluster.pause(node),

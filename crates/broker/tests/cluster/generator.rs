@@ -42,6 +42,7 @@ const TIMEOUTS: [(&str, &str); 5] = [
     ("replica.socket.timeout.ms", "3000"),
     ("leader.imbalance.check.interval.seconds", "5"),
 ];
+const FSYNC: &str = "log.fsync.enable";
 /// Values beyond which something else happens: a buffer is full, a segment ends, a file is deleted. Kafka accepts all
 /// of them.
 const PROPERTIES: &[(&str, &[&str])] = &[
@@ -287,7 +288,7 @@ impl Generator {
                 node,
                 interval_ms: self.one_of(&[0, 1500]),
             },
-            // If each sync took seconds, a topic that asks for one with each record would have to stop.
+            // If each sync took seconds, the clients would have to stop.
             4 | 5 => Fault::SlowDisk {
                 node,
                 sync_ms: self.one_of(&[50, 200]),
@@ -574,20 +575,11 @@ fn crowded_scenario(generator: &Generator, seed: u64) -> Scenario {
         generator.faults(|_| true)
     };
 
-    // A stuck disk still takes writes into memory, and does not count as failed. Acknowledgements that need a flush
-    // wait for it.
-    let flushes = |name: &String| {
-        ["flush.", "log.flush.interval."]
-            .iter()
-            .any(|start| name.starts_with(start))
-    };
-    let may_wait = properties
-        .keys()
-        .chain(topics.get(TOPIC).into_iter().flat_map(BTreeMap::keys))
-        .any(flushes)
-        && faults
-            .iter()
-            .any(|timed| matches!(timed.fault, Fault::StuckDisk(_)));
+    // A stuck disk still takes writes into memory, so it counts as failed only much later. Until then, acknowledgements
+    // wait for their syncs.
+    let may_wait = faults
+        .iter()
+        .any(|timed| matches!(timed.fault, Fault::StuckDisk(_)));
 
     // A broker that hears nothing from the controllers goes on as the coordinator of a group, which may then be torn
     // between two.
@@ -633,6 +625,10 @@ fn crowded_scenario(generator: &Generator, seed: u64) -> Scenario {
             faults.retain(|planned| matches!(planned.fault, Fault::Kill(_)));
         }
         generator.add_name_faults(&mut faults);
+    }
+
+    if seed % 5 == 4 {
+        properties.insert(FSYNC.to_owned(), "false".to_owned());
     }
 
     let aged_without = (generator.below(3) == 0).then(|| generator.replaceable_node());

@@ -9,7 +9,7 @@ use tokio::join;
 use crate::billing::{JOBS, end_of, first_job, persist, wait_for_job, wait_for_new_job};
 use crate::client::Client;
 use crate::finding::Role;
-use crate::site::{Answer, Layout, ONE, Partition, Site, THREE, simulate_one, until, wait_for};
+use crate::site::{Answer, ONE, Partition, Site, THREE, simulate_one, until, wait_for};
 use crate::slow_disks::Pace;
 use crate::transactional::{Producer, Versions};
 
@@ -233,64 +233,47 @@ fn zombie_does_not_cost_its_successor_the_producer_id() {
 fn batch_that_a_killed_broker_has_not_synced_is_on_disk_before_it_is_acknowledged() {
     const PARTITION: Partition = BESIDE_COORDINATOR;
 
-    simulate_one(
-        3,
-        Layout {
-            properties: "log.flush.interval.messages=1\n",
-            ..ONE
-        },
-        async |site| {
-            site.create_topic(PARTITION.0, 1, &[]).await;
+    simulate_one(3, ONE, async |site| {
+        site.create_topic(PARTITION.0, 1, &[]).await;
 
-            let producer_id = site.producer_id().await;
-            site.write(PARTITION, &["first"]).await;
+        let producer_id = site.producer_id().await;
+        site.write(PARTITION, &["first"]).await;
 
-            // A power cut leaves unsynced writes intact now and then.
-            for sequence in 0..6 {
-                let value = format!("value-{sequence}");
-                let send = async || {
-                    site.send(PARTITION, Some((producer_id, sequence)), &[&value])
-                        .await
-                };
+        // A power cut leaves unsynced writes intact now and then.
+        for sequence in 0..6 {
+            let value = format!("value-{sequence}");
+            let send = async || {
+                site.send(PARTITION, Some((producer_id, sequence)), &[&value])
+                    .await
+            };
 
-                site.world().set_pace(
-                    1,
-                    Pace {
-                        sync: Duration::from_secs(60),
-                        ..Pace::default()
-                    },
-                );
+            site.world().set_pace(
+                1,
+                Pace {
+                    sync: Duration::from_secs(60),
+                    ..Pace::default()
+                },
+            );
 
-                assert_eq!(send().await, Err(ErrorCode::RequestTimedOut));
+            assert_eq!(send().await, Err(ErrorCode::RequestTimedOut));
 
-                site.kill(1);
-                site.world().set_pace(1, Pace::default());
-                assert_eq!(
-                    site.stored(1, PARTITION, 0).values().last(),
-                    Some(&value.as_str())
-                );
+            site.kill(1);
+            site.world().set_pace(1, Pace::default());
+            assert_eq!(
+                site.stored(1, PARTITION, 0).values().last(),
+                Some(&value.as_str())
+            );
 
-                site.start(1).await;
-                until(send).await;
-                site.kill(1);
-                site.world().disk(1).power_loss();
-                site.start(1).await;
-                assert_eq!(
-                    site.read(PARTITION).await.values().last(),
-                    Some(&value.as_str())
-                );
-            }
-        },
-    );
-}
-
-#[test]
-fn queue_goes_on_after_the_share_coordinator_has_lost_its_state() {
-    simulate_one(4, ONE, async |site| {
-        site.create_topic(JOBS, 1, &[]).await;
-        wait_for_new_job(site, "printing").await;
-        lose_from(site, ("__share_group_state", 0), 0).await;
-        wait_for_new_job(site, "printing").await;
+            site.start(1).await;
+            until(send).await;
+            site.kill(1);
+            site.world().disk(1).power_loss();
+            site.start(1).await;
+            assert_eq!(
+                site.read(PARTITION).await.values().last(),
+                Some(&value.as_str())
+            );
+        }
     });
 }
 
@@ -407,7 +390,7 @@ fn instance_that_repeats_a_forgotten_open_transaction_commits_it() {
 #[test]
 fn new_queue_keeps_its_waiting_jobs_in_a_power_cut() {
     simulate_one(9, ONE, async |site| {
-        site.create_topic(JOBS, 1, &[("flush.messages", "1")]).await;
+        site.create_topic(JOBS, 1, &[]).await;
 
         // A power cut leaves unsynced writes intact now and then.
         for group in ["printing", "mailing", "shipping", "packing", "sorting"] {
@@ -536,7 +519,7 @@ fn replica_that_catches_up_with_restarted_ones_has_a_reset_on_disk() {
 #[test]
 fn all_replicas_have_the_first_start_offset_of_a_queue_on_disk() {
     simulate_one(17, THREE, async |site| {
-        site.create_topic(JOBS, 1, &[("flush.messages", "1")]).await;
+        site.create_topic(JOBS, 1, &[]).await;
 
         // A power cut leaves unsynced writes intact now and then.
         for group in ["printing", "mailing", "shipping", "packing", "sorting"] {
@@ -634,7 +617,7 @@ fn other_records_with_the_same_sequences_are_refused_within_a_leader_epoch() {
 #[test]
 fn reset_of_a_queue_outlasts_a_power_cut() {
     simulate_one(13, ONE, async |site| {
-        site.create_topic(JOBS, 1, &[("flush.messages", "1")]).await;
+        site.create_topic(JOBS, 1, &[]).await;
         site.write((JOBS, 0), &["first", "second"]).await;
 
         for group in ["printing", "mailing", "shipping", "packing", "sorting"] {

@@ -1,12 +1,17 @@
-//! A sync holds up only the requests that need it.
+//! What waits for a slow disk, and what ends that wait.
 
 use std::time::Duration;
 
+use dohle_protocol::messages::IncrementalAlterConfigsRequest;
+use dohle_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use tokio::time::Instant;
 
 use crate::billing::{JOBS, wait_for_new_job};
 use crate::client::Client;
 use crate::finding::Role;
+use crate::observer::admin_of;
 use crate::site::{Answer, Layout, Partition, Site, THREE, simulate_one, until, wait_for};
 use crate::slow_disks::Pace;
 
@@ -32,7 +37,25 @@ async fn prepare(site: &Site<'_>) {
     wait_for_new_job(site, "earlier").await;
 }
 
-/// All replicas sync the records of a reset.
+async fn turn_syncs_off(site: &Site<'_>) {
+    let off = AlterableConfig {
+        name: "log.fsync.enable".to_owned(),
+        config_operation: 0,
+        value: Some("false".to_owned()),
+    };
+    let all_brokers = AlterConfigsResource {
+        resource_type: 4,
+        resource_name: String::new(),
+        configs: vec![off],
+    };
+
+    let request = IncrementalAlterConfigsRequest {
+        resources: vec![all_brokers],
+        validate_only: false,
+    };
+    assert_eq!(site.call_any(1, &request).await.responses[0].error_code, 0);
+}
+
 async fn reset(site: &Site<'_>, group: &'static str) -> Answer<()> {
     let reset = async |client: &mut Client| client.alter_share_offset(group, JOBS, 0).await;
     site.ask(Role::GroupCoordinator(group), reset).await
@@ -49,37 +72,72 @@ fn slow_down(site: &Site<'_>, node: u8, sync: Duration) {
 }
 
 #[test]
-fn other_groups_go_on_while_a_queue_waits_for_the_sync_of_a_follower_or_of_the_leader() {
-    const SYNC: Duration = Duration::from_secs(30);
-
+fn commits_wait_for_the_disk_of_each_replica_until_syncs_are_turned_off() {
     for slow_node in [3, 2] {
         simulate_one(21, PATIENT, async move |site| {
             prepare(site).await;
-            slow_down(site, slow_node, SYNC);
+            slow_down(site, slow_node, Duration::from_secs(30));
+
+            let commit = async || site.commit("billing", (JOBS, 0), 1).await;
+            assert!(commit().await.is_err());
 
             let began = Instant::now();
-
+            turn_syncs_off(site).await;
+            until(commit).await;
             assert!(
-                reset(site, "printing").await.is_err(),
-                "a reset is confirmed only once it is on all disks"
-            );
-
-            for offset in 1..5 {
-                assert_eq!(site.commit("billing", (JOBS, 0), offset).await, Ok(()));
-            }
-
-            wait_for_new_job(site, "earlier").await;
-
-            assert!(
-                began.elapsed() < SYNC / 2,
-                "the others have waited for the disk of node {slow_node}"
-            );
-            assert_eq!(
-                site.placement(SHARE_STATE).await.unwrap().isr_nodes.len(),
-                3
+                began.elapsed() < Duration::from_secs(10),
+                "{:?}",
+                began.elapsed()
             );
         });
     }
+}
+
+#[test]
+fn leader_whose_syncs_hang_gives_up_although_its_appends_go_on() {
+    simulate_one(24, THREE, async |site| {
+        site.create_topic(JOBS, 1, &[]).await;
+        site.place((JOBS, 0), &[2, 3, 1]).await;
+        site.write((JOBS, 0), &["first"]).await;
+
+        site.world().supervise(2);
+        slow_down(site, 2, Duration::from_secs(5000));
+
+        let began = Instant::now();
+        while site.send((JOBS, 0), None, &["later"]).await.is_err() {
+            assert!(began.elapsed() < Duration::from_secs(150));
+            site.pause(100).await;
+        }
+
+        assert_ne!(site.placement((JOBS, 0)).await.unwrap().leader_id, 2);
+    });
+}
+
+#[test]
+fn disk_that_is_too_slow_for_its_load_is_a_finding() {
+    simulate_one(25, THREE, async |site| {
+        site.create_topic(JOBS, 1, &[]).await;
+        site.wait_until_in_sync((JOBS, 0)).await;
+
+        let slow_brokers_after_load = async || {
+            let began = Instant::now();
+            while began.elapsed() < Duration::from_secs(25) {
+                site.write((JOBS, 0), &["job"]).await;
+                site.pause(20).await;
+            }
+
+            let admin = admin_of(&site.world(), 3);
+            let (damage, _) = admin.describe_damage(JOBS).await.unwrap();
+            Vec::from_iter(damage.slow_log_dirs.iter().map(|(broker, _)| *broker))
+        };
+
+        slow_down(site, 2, Duration::from_millis(20));
+        slow_down(site, 3, Duration::from_millis(300));
+        assert_eq!(slow_brokers_after_load().await, [3]);
+
+        slow_down(site, 3, Duration::from_millis(20));
+        assert_eq!(slow_brokers_after_load().await, [0; 0]);
+    });
 }
 
 #[test]

@@ -130,6 +130,8 @@ impl Layout {
             "group.initial.rebalance.delay.ms=0".to_owned(),
             "group.streams.initial.rebalance.delay.ms=0".to_owned(),
             "monitoring.listener=".to_owned(),
+            // No test outlives a power cut.
+            "log.fsync.enable=false".to_owned(),
             // Many nodes may share a large machine and its limit of threads.
             "num.io.threads=8".to_owned(),
             // The records of tests often have old timestamps. Kafka's other settings of this time take precedence.

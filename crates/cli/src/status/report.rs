@@ -477,7 +477,6 @@ pub(super) mod tests {
             })),
             topics: 1,
             partitions: vec![partition(0, Some(1), &[1, 2, 3])],
-            syncs_each_record: BTreeMap::new(),
             topic_rules: Vec::new(),
             security: Vec::new(),
             share_groups: BTreeMap::new(),
@@ -808,50 +807,27 @@ no problems
     }
 
     #[test]
-    fn synced_topic_is_noted_only_while_the_log_of_a_coordinator_is_not_synced() {
-        let shown = |topics: &[(&str, bool)]| {
-            let syncs_each_record = topics
-                .iter()
-                .map(|(name, syncs)| ((*name).to_owned(), *syncs))
-                .collect();
+    fn brokers_that_do_not_sync_are_noted_unless_all_are_meant_to() {
+        use dohle_client::admin::Syncs::{Always, NotYet, TurnedOff};
 
-            report(
-                &ClusterHealth {
-                    syncs_each_record,
-                    ..healthy()
-                },
-                &BTreeMap::new(),
-                &[],
-            )
+        let shown = |syncs: [_; 3]| {
+            let mut cluster = healthy();
+            for (broker, syncs) in cluster.brokers.iter_mut().zip(syncs) {
+                broker.state.as_mut().unwrap().syncs = Some(syncs);
+            }
+
+            report(&cluster, &BTreeMap::new(), &[])
         };
 
-        let (text, is_healthy) = shown(&[
-            ("orders", true),
-            ("__consumer_offsets", true),
-            ("__transaction_state", false),
-        ]);
+        for other in [NotYet, TurnedOff] {
+            let (text, is_healthy) = shown([Always, other, Always]);
+            let note = "note: acknowledged records are not synced by broker 2 [broker-unsynced]";
+            assert!(is_healthy && text.contains(note), "{text}");
+        }
 
-        let note = "note: flush.messages=1 applies to topic orders, but not to __transaction_state [internal-topic-uns";
-        assert!(
-            is_healthy && text.contains(note) && text.contains("log.flush.interval.messages=1"),
-            "{text}"
-        );
-
-        for topics in [
-            &[("orders", true), ("logs", false)][..],
-            &[("orders", true), ("__share_group_state", true)],
-            &[
-                ("orders", false),
-                ("__consumer_offsets", true),
-                ("__transaction_state", false),
-            ],
-            &[
-                ("dlq.jobs", false),
-                ("dlq.jobs.resent", true),
-                ("__share_group_state", false),
-            ],
-        ] {
-            assert!(!shown(topics).0.contains("flush.messages"), "{topics:?}");
+        assert!(shown([NotYet; 3]).0.contains("[broker-unsynced]"));
+        for all in [Always, TurnedOff] {
+            assert!(!shown([all; 3]).0.contains("[broker-unsynced]"));
         }
     }
 

@@ -28,6 +28,8 @@ pub struct ClusterDamage {
     pub offline: Vec<(PartitionName, i32)>,
     /// The topics of which brokers have partitions that the metadata of a rebuilt quorum lacks.
     pub stray_topics: BTreeSet<String>,
+    /// The log directories whose disks are too slow for their load, each with its broker.
+    pub slow_log_dirs: Vec<(i32, String)>,
     /// The checks of each broker that has answered, by broker id.
     pub brokers: BTreeMap<i32, BrokerChecks>,
 }
@@ -154,6 +156,9 @@ impl ClusterDamage {
                 .map(|it| ((it.topic_name, it.partition_index), broker)),
         );
 
+        let slow = response.slow_log_dirs.into_iter();
+        self.slow_log_dirs.extend(slow.map(|path| (broker, path)));
+
         self.stray_topics.extend(response.stray_topic_names);
         self.omitted += usize::try_from(response.omitted_entries).unwrap_or(0);
         self.records.extend(
@@ -186,7 +191,7 @@ impl ClusterDamage {
         })
     }
 
-    /// What is wrong: first lost records, then damaged ones, offline replicas, clocks, and what was set aside.
+    /// What is wrong: lost records, damaged ones, offline replicas, clocks, slow disks and what was set aside.
     #[must_use]
     pub fn findings(&self) -> Vec<Finding> {
         let (lost, damaged): (Vec<_>, Vec<_>) = self
@@ -223,6 +228,9 @@ impl ClusterDamage {
                 });
             }
         }
+
+        let slow = self.slow_log_dirs.iter().cloned();
+        findings.extend(slow.map(|(broker, path)| Finding::DiskTooSlow { broker, path }));
 
         let strays = Vec::from_iter(self.stray_topics.iter().cloned());
         if !strays.is_empty() {

@@ -23,7 +23,7 @@ use crate::errors::ClientError;
 const TOPIC_SETTING: &str = "errors.deadletterqueue.topic.name";
 
 /// What the name of the topic that remembers resent letters adds to that of its dead-letter topic.
-pub(super) const JOURNAL_SUFFIX: &str = ".resent";
+const JOURNAL_SUFFIX: &str = ".resent";
 
 /// How much memory [`DeadLetters`] may take.
 #[derive(Clone, Copy, Debug)]

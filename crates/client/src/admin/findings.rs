@@ -121,12 +121,14 @@ pub enum Finding {
     DependsOnOneRack(AffectedPartitions),
     /// These internal topics have a partition with one replica, although there are at least three brokers.
     UnreplicatedInternalTopics(Vec<String>),
-    /// Topics have `flush.messages=1`, but the logs of coordinators do not.
-    UnsyncedInternalTopics {
-        /// The internal topics without `flush.messages=1`.
-        internal: Vec<String>,
-        /// The other topics with `flush.messages=1`.
-        synced: Vec<String>,
+    /// These brokers have replicas, and acknowledge records that are not on their disks.
+    BrokersUnsynced(Vec<i32>),
+    /// Records wait long for the syncs of a log directory.
+    DiskTooSlow {
+        /// The id of the broker.
+        broker: i32,
+        /// The path of the log directory.
+        path: String,
     },
     /// A stored rule for topics is malformed, or contradicts another one. The text begins with its name.
     TopicRuleInvalid(String),
@@ -285,7 +287,8 @@ impl Finding {
             Self::BadlySpread(_) => FindingCode::RacksBadlyUsed,
             Self::DependsOnOneRack(_) => FindingCode::RacksTooFew,
             Self::UnreplicatedInternalTopics(_) => FindingCode::InternalTopicUnreplicated,
-            Self::UnsyncedInternalTopics { .. } => FindingCode::InternalTopicUnsynced,
+            Self::BrokersUnsynced(_) => FindingCode::BrokerUnsynced,
+            Self::DiskTooSlow { .. } => FindingCode::DiskTooSlow,
             Self::TopicRuleInvalid(_) => FindingCode::TopicRuleInvalid,
             Self::TopicRulesIgnored(_) => FindingCode::TopicRulesIgnored,
             Self::TopicRulesDiffer(_) => FindingCode::TopicRulesDiffer,
@@ -335,21 +338,20 @@ impl Finding {
             | Self::TransactionsUnknown { broker, .. }
             | Self::ShareGroupsUnknown { broker } => Subject::Brokers(std::slice::from_ref(broker)),
             Self::BrokersUnreachable { brokers, .. }
+            | Self::BrokersUnsynced(brokers)
             | Self::BrokersCordoned {
                 cordoned: brokers, ..
             } => Subject::Brokers(brokers),
             Self::ControllerSilent(voter) => Subject::Controller(voter.id),
-            Self::DirectoryFailed { broker, path } | Self::DiskAlmostFull { broker, path } => {
-                Subject::LogDirectory {
-                    broker: *broker,
-                    path,
-                }
+            Self::DirectoryFailed { broker, path }
+            | Self::DiskAlmostFull { broker, path }
+            | Self::DiskTooSlow { broker, path } => Subject::LogDirectory {
+                broker: *broker,
+                path,
+            },
+            Self::UnreplicatedInternalTopics(topics) | Self::TopicRulesBroken { topics, .. } => {
+                Subject::Topics(topics)
             }
-            Self::UnreplicatedInternalTopics(topics)
-            | Self::TopicRulesBroken { topics, .. }
-            | Self::UnsyncedInternalTopics {
-                internal: topics, ..
-            } => Subject::Topics(topics),
             Self::NoLeader(partitions)
             | Self::AcksAllStalled(partitions)
             | Self::UnderMinIsr(partitions)
@@ -445,9 +447,13 @@ impl Finding {
             Self::UnreplicatedInternalTopics(_) => {
                 "The loss of one broker stops some groups or transactions. Add replicas with `dohle kafka-reassign-partitions`."
             }
-            Self::UnsyncedInternalTopics { .. } => {
-                "A power cut of all replicas keeps the records, but can take the latest offsets, transactions and \
-                 acknowledgements. Set log.flush.interval.messages=1 on the brokers."
+            Self::BrokersUnsynced(_) => {
+                "A power cut of all replicas can lose acknowledged records until all brokers run a release of Dohle after \
+                 0.4.0, with log.fsync.enable=true."
+            }
+            Self::DiskTooSlow { .. } => {
+                "Use a faster disk, or move replicas away. With log.fsync.enable=false, nothing waits for the disk, but a \
+                 power cut of all replicas can lose acknowledged records."
             }
             Self::TopicRuleInvalid(_) => {
                 "A malformed rule protects nothing, and a contradiction refuses every topic. Correct it with `dohle \
@@ -686,12 +692,17 @@ impl fmt::Display for Finding {
                     named("topic", topics)
                 )
             }
-            Self::UnsyncedInternalTopics { internal, synced } => {
+            Self::BrokersUnsynced(brokers) => {
                 write!(
                     f,
-                    "flush.messages=1 applies to {}, but not to {}",
-                    named("topic", synced),
-                    internal.join(", ")
+                    "acknowledged records are not synced by {}",
+                    named("broker", brokers)
+                )
+            }
+            Self::DiskTooSlow { broker, path } => {
+                write!(
+                    f,
+                    "broker {broker}: the disk of {path} is too slow for its load, so records wait for their syncs"
                 )
             }
             Self::TransactionsHanging(transactions) => {

@@ -23,7 +23,7 @@ use crate::cluster::{Node, Route};
 use crate::errors::ClientError;
 
 const MIN_ISR: &str = "min.insync.replicas";
-const FLUSH_MESSAGES: &str = "flush.messages";
+const FLUSH_MESSAGES: &str = "log.flush.interval.messages";
 const ROLES: &str = "process.roles";
 /// Properties that ask for a number of brokers, what fails with fewer, and the topic that is then missing. Once it
 /// exists, the property has no effect.
@@ -68,8 +68,6 @@ pub struct ClusterHealth {
     pub topics: usize,
     /// The partitions of these topics.
     pub partitions: Vec<PartitionHealth>,
-    /// Whether each topic has `flush.messages=1`, as far as the client may see that.
-    pub syncs_each_record: BTreeMap<String, bool>,
     /// The share groups by id, each summed up over the brokers that have answered. Its backlog and the age of its
     /// oldest record are -1 if they are not known.
     pub share_groups: BTreeMap<String, ShareGroupHealth>,
@@ -165,8 +163,21 @@ pub struct BrokerState {
     pub is_combined: bool,
     /// Whether the broker runs a release of Dohle beside which this one refuses to start.
     pub is_too_old: bool,
+    /// Whether the broker syncs records before they are committed. `None` if the client may not see that.
+    pub syncs: Option<Syncs>,
     /// Why the broker has not reported all of this, although it answers.
     pub failure: Option<ClientError>,
+}
+
+/// Whether a broker syncs records before they are committed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Syncs {
+    /// It has `log.fsync.enable=true`, or `log.flush.interval.messages=1`.
+    Always,
+    /// It has `log.fsync.enable=false`.
+    TurnedOff,
+    /// It runs Apache Kafka, or a release that lacks that setting.
+    NotYet,
 }
 
 /// The replicas of a partition.
@@ -199,12 +210,26 @@ struct BrokerAnswers {
     waiting_streams_groups: Vec<String>,
 }
 
+impl BrokerAnswers {
+    fn syncs(&self) -> Option<Syncs> {
+        let fsync_enable = self.damage.as_ref().map(|it| it.fsync_enable);
+        let flush_messages = value(&self.configs, FLUSH_MESSAGES);
+
+        match (fsync_enable, flush_messages) {
+            (Some(1), _) | (_, Some("1")) => Some(Syncs::Always),
+            (Some(0), _) => Some(Syncs::TurnedOff),
+            (_, None) => None,
+            _ if self.hidden.contains(&HiddenPart::LogDirs) => None,
+            _ => Some(Syncs::NotYet),
+        }
+    }
+}
+
 /// The topics that the client may describe.
 #[derive(Default)]
 struct Topics {
     count: usize,
     partitions: Vec<PartitionHealth>,
-    syncs_each_record: BTreeMap<String, bool>,
 }
 
 /// How much of a cluster is examined.
@@ -225,8 +250,7 @@ impl Admin {
     }
 
     /// Like [`describe_health`](Self::describe_health) but much faster in a large cluster. It asks only the nodes that
-    /// have answered in `liveness`. Its [findings](ClusterHealth::findings) lack only those about transactions and the
-    /// note about `flush.messages`.
+    /// have answered in `liveness`. Its [findings](ClusterHealth::findings) lack only those about transactions.
     /// The log directories list no replicas, `min_isr` is 1 in topics whose replicas are all in sync and as well
     /// spread over the racks as possible, no streams group is described, and no backlog is measured.
     pub async fn describe_health_briefly(
@@ -277,7 +301,6 @@ impl Admin {
         let Topics {
             count: topics,
             mut partitions,
-            syncs_each_record,
         } = topics?;
         let exists = |topic: &str| partitions.iter().any(|partition| partition.topic == topic);
 
@@ -338,7 +361,6 @@ impl Admin {
             quorum: liveness.quorum.clone(),
             topics,
             partitions,
-            syncs_each_record,
             share_groups: BTreeMap::new(),
             silent_on_share_groups: Vec::new(),
             waiting_streams_groups: BTreeMap::new(),
@@ -500,7 +522,7 @@ impl Admin {
         let names = REQUIREMENTS
             .into_iter()
             .map(|(property, ..)| property)
-            .chain([ROLES]);
+            .chain([ROLES, FLUSH_MESSAGES]);
         let names = Some(names.map(str::to_owned).collect());
         let options = DescribeConfigsOptions {
             names,
@@ -515,6 +537,7 @@ impl Admin {
             visible(configs, HiddenPart::BrokerConfigs, &mut answers.hidden)?.unwrap_or_default();
         answers.state.is_combined =
             value(&answers.configs, ROLES).is_some_and(|roles| roles.contains("controller"));
+        answers.state.syncs = answers.syncs();
 
         Ok(())
     }
@@ -551,7 +574,7 @@ impl Admin {
         let resources: Vec<_> = resources
             .map(|(name, _)| ConfigResourceType::Topic.named(name))
             .collect();
-        let names = Some([MIN_ISR, FLUSH_MESSAGES].map(str::to_owned).to_vec());
+        let names = Some(vec![MIN_ISR.to_owned()]);
 
         let options = DescribeConfigsOptions {
             names,
@@ -573,15 +596,6 @@ impl Admin {
                 configs => configs?,
             };
             let configs = configs.unwrap_or_default();
-
-            // A brief look has the settings of only some topics, so its note would come and go.
-            if detail == Detail::Full
-                && let Some(count) = value(&configs, FLUSH_MESSAGES)
-            {
-                examined
-                    .syncs_each_record
-                    .insert(name.clone(), count == "1");
-            }
 
             let min_isr = number(&configs, MIN_ISR).unwrap_or(1);
             examined

@@ -89,7 +89,6 @@ impl GroupCoordinator {
         let HeartbeatReply {
             response,
             initialization,
-            check,
         } = self
             .share_request(partition, |responder| {
                 ShareRequest::Heartbeat(heartbeat, responder)
@@ -99,10 +98,6 @@ impl GroupCoordinator {
         if let Some(initialization) = initialization {
             // The task goes on by itself.
             drop(self.initialize_subscribed_topics(initialization, persister));
-        }
-
-        if let Some(check) = check {
-            self.restore_lost_state(check, persister);
         }
 
         Ok(response)

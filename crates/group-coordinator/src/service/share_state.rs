@@ -18,7 +18,6 @@ use crate::inputs::GroupRequest;
 use crate::modern::partitions::Partition;
 use crate::share::deletion::Deletion;
 use crate::share::initialization::{Initialization, InitializationOutcome, StartOffset};
-use crate::share::lost_state::StateCheck;
 use crate::share::manager::{ShareRequest, ShareResponder};
 use crate::share::persister::{InitialPosition, SharePersister};
 use crate::share::state_lock::{Attempt, StateLock};
@@ -91,28 +90,6 @@ impl GroupCoordinator {
                 tracing::info!(%group_id, error = %error.code, "the initialization of share partitions will be repeated");
             }
         })
-    }
-
-    /// Initializes the partitions that have lost their state. After a failure, a later heartbeat starts another check.
-    pub(super) fn restore_lost_state(&self, check: StateCheck, persister: &impl SharePersister) {
-        let coordinator = self.clone();
-        let persister = persister.clone();
-        self.0.tasks.spawn(async move {
-            let group_id = Arc::clone(&check.lock.group_id);
-            let restored = async {
-                let calls: Vec<_> = (check.partitions.iter())
-                    .map(|partition| while_locked(&check.lock, check.restore(*partition, &persister)))
-                    .collect();
-                join_all(calls).await.into_iter().collect::<Result<(), _>>()?;
-
-                let partition = coordinator.partition_for(&group_id);
-                coordinator.share_request(partition, |responder| ShareRequest::Checked(check.lock, responder)).await
-            };
-
-            if let Err(error) = restored.await {
-                tracing::debug!(%group_id, error = %error.code, "the check of share partitions will be repeated");
-            }
-        });
     }
 
     /// Sets the start offsets of partitions.

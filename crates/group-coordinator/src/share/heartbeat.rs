@@ -15,7 +15,6 @@ use dohle_protocol::rebalances::RebalanceReason;
 use super::assignor;
 use super::group::{ShareDraft, ShareGroup};
 use super::initialization::Initialization;
-use super::lost_state::StateCheck;
 use super::manager::{ShareGroupManager, ShareResponder};
 use super::records::{CurrentAssignment, Member, ShareRecord};
 use super::state_lock::Attempt;
@@ -42,8 +41,6 @@ pub(crate) struct HeartbeatReply {
     pub(crate) response: ShareGroupHeartbeatResponse,
     /// The partitions to initialize. The response does not wait for that.
     pub(crate) initialization: Option<Initialization>,
-    /// The check for lost state to run. The response does not wait for that either.
-    pub(crate) check: Option<StateCheck>,
 }
 
 impl HeartbeatReply {
@@ -58,7 +55,6 @@ impl HeartbeatReply {
         Self {
             response,
             initialization: None,
-            check: None,
         }
     }
 }
@@ -72,11 +68,6 @@ impl ShareGroupManager {
         heartbeat: Heartbeat,
         responder: ShareResponder<HeartbeatReply>,
     ) {
-        // A member must not get a partition while a power cut could make the group forget that it reads the topic.
-        context
-            .effects
-            .await_flush(heartbeat.request.group_id.as_str());
-
         let epoch = heartbeat.request.member_epoch;
         let decided = if let Some(interval) = self.extend_session(context, &heartbeat.request) {
             Ok(HeartbeatReply::new(
@@ -118,7 +109,7 @@ impl ShareGroupManager {
         }
     }
 
-    /// Starts the sessions of all members of a group that was loaded, and notes that its state must be checked.
+    /// Starts the sessions of all members of a group that was loaded.
     pub(crate) fn restart_all_sessions(
         &mut self,
         groups: &Groups,
@@ -126,7 +117,6 @@ impl ShareGroupManager {
         group_id: &str,
     ) {
         let mut draft = self.sessions.draft(groups, context, group_id);
-        self.unchecked.insert(Arc::clone(&draft.group.id));
         for id in draft.group.members.clone().keys() {
             draft.restart_session(id, context.effects);
         }
@@ -222,9 +212,7 @@ impl ShareGroupManager {
         let offsets = draft
             .group
             .uninitialized_partitions(draft.group.subscribed_topics().names(), context.cluster);
-        let is_settled = offsets.is_empty()
-            && !draft.group.needs_target()
-            && !self.unchecked.contains(&draft.group.id);
+        let is_settled = offsets.is_empty() && !draft.group.needs_target();
 
         if !offsets.is_empty()
             && !awaits_retry
@@ -245,9 +233,7 @@ impl ShareGroupManager {
         let settled = is_settled.then_some((reply.response.member_epoch, sessions.revision));
         sessions.of(&id, context.now.instant).settled = settled;
 
-        let group = ShareGroup::clone(&draft.group);
         draft.submit(context.effects);
-        reply.check = self.start_check(&group, context.cluster);
         Ok(reply)
     }
 }

@@ -168,13 +168,6 @@ impl ShareGroupManager {
         }
 
         draft.submit(context.effects);
-
-        // If a power cut took this record, a partition that is added to the topic would be mistaken for one of a new
-        // subscription, and the reset policy `latest` would skip its first records.
-        if !partitions.is_empty() {
-            context.effects.flush(&*group_id);
-        }
-
         Ok(())
     }
 

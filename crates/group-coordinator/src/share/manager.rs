@@ -1,6 +1,6 @@
 //! The requests about share groups, and their state that is not in the log. A new coordinator starts without that.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dohle_coordinator_runtime::Responder;
@@ -47,8 +47,6 @@ pub(crate) enum ShareRequest {
         ShareResponder<Attempt<Initialization>>,
     ),
     Initialized(Box<InitializationOutcome>, ShareResponder<()>),
-    /// Ends a check for lost state that has succeeded.
-    Checked(StateLock, ShareResponder<()>),
     DeleteOffsets(String, Vec<KnownTopic>, ShareResponder<Attempt<Deletion>>),
     /// Ends a [`Deletion`] with the topics for which it has succeeded.
     Deleted(StateLock, Vec<TopicId>, ShareResponder<()>),
@@ -72,8 +70,6 @@ pub(crate) struct ShareGroupManager {
     pub(super) locks: StateLocks,
     /// When the groups whose initialization has failed may try again.
     pub(super) retry_times: BTreeMap<Arc<str>, Instant>,
-    /// The groups that were loaded, and have yet to be checked for [lost state](super::lost_state).
-    pub(super) unchecked: BTreeSet<Arc<str>>,
 }
 
 impl ShareGroupManager {
@@ -125,9 +121,6 @@ impl ShareGroupManager {
                 let result = self.finish_initialization(groups, context, *outcome);
                 context.effects.reply(responder, result);
             }
-            ShareRequest::Checked(lock, responder) => context
-                .effects
-                .reply_at_once(responder, self.finish_check(lock)),
             ShareRequest::DeleteOffsets(group_id, topics, responder) => {
                 let attempt = self.delete_offsets(groups, context, &group_id, topics);
                 context.effects.reply(responder, attempt);

@@ -606,7 +606,7 @@ impl PartitionLog {
 
         self.folder = folder;
         self.names_changed = true;
-        self.unflushed_records = self.unflushed_records.max(1);
+        self.has_unflushed_records = true;
         self.snapshot_offset = NO_SNAPSHOT;
         self.note_synced_segments();
     }

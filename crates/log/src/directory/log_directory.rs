@@ -338,7 +338,7 @@ impl LogDirectory {
         let has_journal_mark = high_watermarks.remove(&journal_mark()).is_some();
         // Another program would have left a file. Without one, an operator has deleted it because it was damaged.
         let is_journal_current = has_journal_mark || disk.facts(&file).map_err(storage)?.is_none();
-        journal::replay(&*disk, path, log_dirs, is_journal_current).map_err(storage)?;
+        journal::replay(&disk, path, log_dirs, is_journal_current).map_err(storage)?;
 
         let files = [RECOVERY_POINTS, LOG_START_OFFSETS].map(|name| path.join(name));
         let copies = match high_watermarks.remove(&checkpoint_copies::mark()) {

@@ -1,13 +1,14 @@
 //! Puts the records of the journal back into their segments after a crash, before any log is opened.
 //!
-//! A replay creates no file, and replaces no intact batch by another one. Opening a log then recovers its indexes,
-//! epochs and producers as after any crash.
+//! A replay creates no segment, and replaces no intact batch by another one. It also lists the leader epochs of these
+//! batches. Opening a log then recovers its indexes and producers as after any crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use dohle_model::{LeaderEpoch, Offset};
 use dohle_protocol::record_batch::{BatchHeader, crc_is_right};
 use dohle_seams::{Disk, DiskFile, OpenMode};
 
@@ -19,6 +20,7 @@ use crate::directory::partition_metadata;
 use crate::error::LogError;
 use crate::folder::segment_file;
 use crate::gaps::batch_headers;
+use crate::leader_epochs::LeaderEpochs;
 use crate::segment::batch_walk::{BatchWalk, SWEEP_BYTES};
 
 /// Opening a segment for each entry would take most of the time, and opening all may exceed the limit of the process.
@@ -28,11 +30,12 @@ const OPEN_FILES_MAX: usize = 128;
 /// Without `is_current`, another program has used the logs since, and the entries are discarded. An operator may have
 /// moved folders to the node's `other_directories`. Blocks.
 pub(crate) fn replay(
-    disk: &dyn Disk,
+    shared_disk: &Arc<dyn Disk>,
     directory: &Path,
     other_directories: &[PathBuf],
     is_current: bool,
 ) -> io::Result<()> {
+    let disk = &**shared_disk;
     let generations = StoredGeneration::all_in(disk, directory)?;
     if generations.is_empty() {
         return Ok(());
@@ -53,6 +56,7 @@ pub(crate) fn replay(
         let mut segments = Segments::new(disk, OpenMode::ReadWrite);
         let is_damaged = live.visit(&folders, |path, records| segments.complete(path, records))?;
         segments.sync()?;
+        segments.list_epochs(shared_disk)?;
         segments.report(directory, is_damaged);
     } else {
         tracing::warn!(
@@ -206,6 +210,8 @@ struct Progress {
     restored_bytes: usize,
     /// Whether the segment has other batches than the journal, or lacks those before them.
     has_diverged: bool,
+    /// The leader epochs of the journal's batches, each with the offset of its first one.
+    epochs: Vec<(LeaderEpoch, Offset)>,
 }
 
 /// The segments that the journal names.
@@ -269,6 +275,11 @@ impl<'a> Segments<'a> {
                 progress.restored_bytes += batch.len();
             }
 
+            let epoch = LeaderEpoch(header.partition_leader_epoch);
+            if progress.epochs.last().is_none_or(|(last, _)| *last < epoch) {
+                progress.epochs.push((epoch, Offset(header.base_offset)));
+            }
+
             position += batch.len() as u64;
             progress.boundary = position;
             rest = later;
@@ -288,6 +299,32 @@ impl<'a> Segments<'a> {
 
         for path in self.progress.keys() {
             self.disk.open(path, self.mode)?.sync()?;
+        }
+
+        Ok(())
+    }
+
+    /// Stores the epochs that begin within the journal. A start would doubt a last batch whose epoch is not listed, and
+    /// its replica could then lose an election to one that lacks this batch.
+    fn list_epochs(&self, disk: &Arc<dyn Disk>) -> io::Result<()> {
+        for (path, progress) in &self.progress {
+            let folder = path.parent().expect("a segment is in a folder");
+            let mut epochs = match LeaderEpochs::open(Arc::clone(disk), folder) {
+                Ok(epochs) if !epochs.is_empty() => epochs,
+                Err(error) if error.kind() != io::ErrorKind::InvalidData => return Err(error),
+                // Opening the log takes all epochs from the batches.
+                _ => continue,
+            };
+
+            for (epoch, start) in &progress.epochs {
+                epochs.assign(*epoch, *start)?;
+            }
+
+            // After a kill, the file may have such an epoch only in the page cache.
+            let is_listed = |entry| epochs.entries().contains(entry);
+            if progress.epochs.iter().any(is_listed) {
+                epochs.sync_file()?;
+            }
         }
 
         Ok(())

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::{Arc, Weak};
 
-use dohle_model::{Offset, TopicId};
+use dohle_model::{LeaderEpoch, Offset, TopicId};
 use dohle_seams::{DiskFile, Fault};
 
 use super::format::{Entry, GroupBuilder, Records};
@@ -34,6 +34,8 @@ pub(super) struct JournaledEnd {
     reader: Weak<LogReader>,
     segment: Arc<Segment>,
     offset: Offset,
+    /// The latest leader epoch, if its file was not synced.
+    new_epoch: Option<LeaderEpoch>,
 }
 
 impl PartitionLog {
@@ -41,9 +43,13 @@ impl PartitionLog {
     /// many, or if they depend on other files than the active segment. The caller has to flush the log unless the
     /// journal then takes them.
     pub fn journal_tail(&mut self, topic_id: TopicId) -> Option<LogTail> {
-        if self.names_changed || !self.reader.epochs.read().is_synced() {
+        let epochs = self.reader.epochs.read();
+        if self.names_changed || !epochs.suits_journal() {
             return None;
         }
+
+        let new_epoch = epochs.latest().filter(|_| !epochs.is_synced());
+        drop(epochs);
 
         let segment = self.active();
         let end_position = segment.size_bytes();
@@ -62,10 +68,11 @@ impl PartitionLog {
                 reader: Arc::downgrade(&self.reader),
                 segment,
                 offset: self.reader.log_end_offset(),
+                new_epoch,
             },
         };
 
-        self.unflushed_records = 0;
+        self.has_unflushed_records = false;
         Some(tail)
     }
 
@@ -137,24 +144,38 @@ impl LogTail {
 }
 
 impl JournaledEnd {
-    /// Syncs the segment, unless a flush has done that. Returns false if its file is gone, as after retention or the
-    /// deletion of its topic. Blocks.
+    /// Syncs the segment and a new leader epoch, unless a flush has done that. Returns false if a file is gone, as
+    /// after retention or the deletion of the topic. Blocks.
     pub(super) fn sync(&self) -> io::Result<bool> {
         let reader = self.reader.upgrade();
-        if reader.is_some_and(|reader| reader.durability.recovery_point() >= self.offset) {
+        let recovery_point = reader.as_ref().map(|it| it.durability.recovery_point());
+        if recovery_point >= Some(self.offset) {
             return Ok(true);
         }
 
-        match self.segment.file() {
-            Ok(file) => file.sync().map(|()| true).map_err(lost),
+        let sync_files = || {
+            self.segment.file()?.sync().map_err(lost)?;
+
+            let with_new_epoch = reader.filter(|_| self.new_epoch.is_some());
+            let epochs = with_new_epoch.map(|reader| reader.epochs.read().clone());
+            epochs.map_or(Ok(()), |epochs| epochs.sync_file())
+        };
+
+        match sync_files() {
+            Ok(()) => Ok(true),
             Err(error) if Fault::of(&error) == Fault::File => Ok(false),
             Err(error) => Err(error),
         }
     }
 
     pub(super) fn on_synced(&self) {
-        if let Some(reader) = self.reader.upgrade() {
-            reader.durability.on_synced(self.offset);
+        let Some(reader) = self.reader.upgrade() else {
+            return;
+        };
+
+        reader.durability.on_synced(self.offset);
+        if let Some(epoch) = self.new_epoch {
+            reader.epochs.write().on_extension_synced(epoch);
         }
     }
 }

@@ -166,7 +166,7 @@ fn journal_of_a_killed_process_is_no_finding() {
 }
 
 #[test]
-fn large_append_or_new_leader_epoch_needs_a_flush() {
+fn large_append_or_forgotten_leader_epoch_needs_a_flush() {
     let mut node = Node::with_journaled_records();
     let log = &mut node.logs[0];
     log.update_config(Arc::new(dohle_config::TopicConfig::default()));
@@ -174,8 +174,10 @@ fn large_append_or_new_leader_epoch_needs_a_flush() {
     append(log, &Sent::plain(1, 70_000), 4).unwrap();
     assert!(log.journal_tail(TOPIC_ID).is_none());
 
+    log.assign_leader_epoch(LeaderEpoch(4), Offset(5));
     flush(log);
-    log.append_as_leader(&[&Sent::plain(1, 70).batch(5)], LeaderEpoch(4), NOW);
+    log.forget_empty_epochs().unwrap();
+    append(log, &Sent::plain(1, 70), 5).unwrap();
     assert!(log.journal_tail(TOPIC_ID).is_none());
 
     let running = log.flush_work();
@@ -186,6 +188,44 @@ fn large_append_or_new_leader_epoch_needs_a_flush() {
 
     log.on_flushed(running.run().unwrap());
     assert!(log.journal_tail(TOPIC_ID).is_some());
+}
+
+#[test]
+fn first_batch_of_a_leader_epoch_needs_no_flush_and_is_not_doubted_after_a_power_cut() {
+    for seed in 0..40 {
+        let mut node = Node::format(seed, 1, 16);
+        let log = &mut node.logs[0];
+        append(log, &Sent::plain(1, 70), 0).unwrap();
+        flush(log);
+
+        log.append_as_leader(&[&Sent::plain(1, 70).batch(1)], LeaderEpoch(4), NOW);
+        let tail = log.journal_tail(TOPIC_ID).unwrap();
+        assert_eq!(node.write(&[&tail]).unwrap(), [true]);
+
+        let journal = node.directory.journal();
+        if seed % 4 == 0 {
+            let synced = journal.begin_checkpoint().unwrap().sync(|| ()).unwrap();
+            journal.end_checkpoint(&synced).unwrap();
+        }
+
+        let disk = Arc::clone(&node.disk);
+        drop(node);
+        if seed % 4 != 1 {
+            disk.power_loss_in_any_order();
+        }
+
+        // The replay has emptied the journal when the power fails.
+        drop(LogDirectory::open(Arc::clone(&disk) as _, ROOT.as_ref()).unwrap());
+        disk.power_loss_in_any_order();
+
+        let reader = Node::start(&disk, 1).logs[0].reader();
+        assert_eq!(reader.leader_epoch_at(Offset(1)), Some(LeaderEpoch(4)));
+        assert_eq!(
+            reader.unconfirmed_last_batch(false).unwrap(),
+            None,
+            "seed {seed}"
+        );
+    }
 }
 
 #[test]

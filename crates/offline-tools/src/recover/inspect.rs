@@ -90,7 +90,7 @@ impl Findings {
         machine: &Machine<'_>,
         out: &mut dyn Write,
     ) -> anyhow::Result<()> {
-        let LockedNode { directory, node } = &LockedNode::open(&machine.disk, folder)?;
+        let LockedNode { directory, node } = &LockedNode::open(&machine.disk, folder, &[])?;
         let node_id = directory.meta().node_id;
         let found = |folder, metadata| Found {
             folder,

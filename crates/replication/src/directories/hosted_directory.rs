@@ -18,9 +18,12 @@ use crate::directories::directory_pools::DirectoryPools;
 use crate::directories::disk_reserve::DiskReserve;
 use crate::directories::journaling::JournalQueue;
 use crate::directories::set_aside::SetAsideRecords;
+use crate::directories::slow_syncs::SlowSyncs;
 
 /// While a shortage of space, open files or memory lasts, it is logged this often.
 const SHORTAGE_REPORT_INTERVAL: Duration = Duration::from_secs(60);
+/// How many times longer than a write a sync may take. It waits for all that producers have left in the page cache.
+const SYNC_PATIENCE: u64 = 10;
 
 /// The checkpoint files of a log directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,6 +98,9 @@ pub struct HostedDirectory {
     /// The progress of reads. It is apart from the writes, because either may still be served from memory while the
     /// other hangs.
     read_progress: DiskProgress,
+    /// The progress of the syncs that records wait for. Appends go on in memory while these hang.
+    sync_progress: DiskProgress,
+    slow_syncs: SlowSyncs,
     reserve: DiskReserve,
     set_aside: SetAsideRecords,
     /// The segments that were reported as unreadable.
@@ -122,6 +128,8 @@ impl HostedDirectory {
             shortage_reported: Mutex::default(),
             progress: DiskProgress::default(),
             read_progress: DiskProgress::default(),
+            sync_progress: DiskProgress::default(),
+            slow_syncs: SlowSyncs::default(),
             reserve: DiskReserve::new(reserve_bytes_max),
             set_aside: SetAsideRecords::default(),
             unreadable: Mutex::default(),
@@ -226,6 +234,27 @@ impl HostedDirectory {
         Operation::begin(&self.progress)
     }
 
+    /// Runs a sync for which records have been waiting since `since`.
+    pub(crate) fn run_awaited_sync<T>(&self, since: Instant, sync: impl FnOnce() -> T) -> T {
+        let operation = Operation::begin(&self.sync_progress);
+        let synced = sync();
+        drop(operation);
+
+        self.slow_syncs.note(since..Instant::now());
+        synced
+    }
+
+    /// Notes that records have reached the disk, so that a long sync is not stalled.
+    pub(crate) fn on_written_back(&self) {
+        drop(Operation::begin(&self.sync_progress));
+    }
+
+    /// Whether records have waited long for their syncs during most of the last half minute.
+    #[must_use]
+    pub fn is_too_slow(&self) -> bool {
+        self.slow_syncs.prevail(Instant::now())
+    }
+
     /// Marks the read of one partition's records from the disk until the result is dropped.
     #[must_use]
     pub fn reading(&self) -> Operation<&DiskProgress> {
@@ -238,9 +267,15 @@ impl HostedDirectory {
     }
 
     /// Takes the directory offline if no write or sync has finished for the last `limit` intervals, although some are
-    /// under way, and likewise for reads. To be called once for each interval.
+    /// under way, and likewise for reads and for awaited syncs. To be called once for each interval.
     pub(crate) fn check_progress(&self, interval: Duration, limit: u64) {
-        for (kind, progress) in [("write", &self.progress), ("read", &self.read_progress)] {
+        let kinds = [
+            ("write", &self.progress, 1),
+            ("read", &self.read_progress, 1),
+            ("sync", &self.sync_progress, SYNC_PATIENCE),
+        ];
+
+        for (kind, progress, patience) in kinds {
             let intervals = progress.intervals_without_progress();
             if intervals == 0 || self.failure().is_some() {
                 continue;
@@ -250,13 +285,13 @@ impl HostedDirectory {
                 "no {kind} has finished for {} s",
                 interval.as_secs_f64() * intervals as f64
             );
-            if intervals >= limit {
+            if intervals >= limit * patience {
                 self.fail(&io::Error::new(io::ErrorKind::TimedOut, reason));
-            } else if intervals == 1 {
+            } else if intervals == patience {
                 tracing::warn!(
                     directory = %self.path().display(),
                     reason,
-                    "the disk does not answer; the log directory goes offline if that lasts for log.dir.stall.timeout.ms"
+                    "the disk does not answer; the log directory goes offline if that lasts (log.dir.stall.timeout.ms)"
                 );
             }
         }

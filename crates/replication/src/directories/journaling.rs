@@ -9,6 +9,7 @@ use std::sync::{Arc, Weak};
 
 use dohle_log::{GROUP_RECORD_BYTES_MAX, LogKey, LogTail};
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::directories::hosted_directory::HostedDirectory;
 
@@ -31,6 +32,8 @@ pub(crate) struct JournalQueue(Mutex<Waiting>);
 struct Waiting {
     /// A later tail of a log includes the earlier one.
     tails: BTreeMap<LogKey, WaitingTail>,
+    /// When the first of these tails has come.
+    since: Option<Instant>,
     /// Whether the thread is at work, or about to be.
     is_scheduled: bool,
 }
@@ -40,16 +43,18 @@ impl JournalQueue {
     fn push(&self, waiting: WaitingTail) -> bool {
         let mut queue = self.0.lock();
         queue.tails.insert(waiting.0.log(), waiting);
+        queue.since.get_or_insert_with(Instant::now);
+
         !std::mem::replace(&mut queue.is_scheduled, true)
     }
 
-    /// Takes all tails. If there are none, the thread has to end.
-    fn take(&self) -> Option<Vec<WaitingTail>> {
+    /// Takes all tails, with the time of the first. If there are none, the thread has to end.
+    fn take(&self) -> Option<(Instant, Vec<WaitingTail>)> {
         let mut queue = self.0.lock();
         let tails = std::mem::take(&mut queue.tails);
         queue.is_scheduled = !tails.is_empty();
 
-        queue.is_scheduled.then(|| tails.into_values().collect())
+        Some((queue.since.take()?, tails.into_values().collect()))
     }
 }
 
@@ -64,12 +69,12 @@ impl HostedDirectory {
     }
 
     fn write_waiting_tails(self: &Arc<Self>) {
-        while let Some(tails) = self.journal_queue().take() {
+        while let Some((since, tails)) = self.journal_queue().take() {
             let mut rest = &tails[..];
 
             while !rest.is_empty() {
                 let (group, later) = rest.split_at(count_for_one_group(rest));
-                self.write_group(group);
+                self.run_awaited_sync(since, || self.write_group(group));
                 rest = later;
             }
         }

@@ -1,12 +1,11 @@
-//! When the records of a partition are on disk, if its topic (`flush.messages`, `flush.ms`) or a coordinator asks for
-//! that.
+//! When the records of a partition are on disk, and who waits for that.
 //!
-//! A coordinator's flush holds back no record. Followers go on fetching, and tell the leader what is not on their disks
-//! yet. Only the coordinator's replies that need the flush wait, for [`Partition::flushed_in`].
+//! With `log.fsync.enable`, a record counts as replicated or committed only once it is durable. `flush.messages` and
+//! `flush.ms` hold back some records in the same way, and also their acknowledgement with `acks=1`.
 //!
-//! The topic's settings hold records back. Which of them still have to be flushed depends on the log, not on the role
-//! of this broker: records that a follower has copied must be flushed before they count as replicated, and also before
-//! a leader commits them if this broker leads meanwhile. Truncation ends it for the records that it removes.
+//! Which records still have to be flushed depends on the log, not on the role of this broker: records that a follower
+//! has copied must be flushed before they count as replicated, and also before a leader commits them if this broker
+//! leads meanwhile. Truncation ends it for the records that it removes.
 //!
 //! Small appends become durable in the journal of the log directory, which serves all its partitions with one write.
 //! Everything else takes a flush of the log.
@@ -17,11 +16,13 @@
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use dohle_log::PartitionLog;
 use dohle_model::Offset;
 use dohle_seams::{Fault, OffloadExt};
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::directories::SHORTAGE_DELAY;
 use crate::directories::journaling::JournalWaiter;
@@ -30,7 +31,7 @@ use crate::partition::Partition;
 /// No offset of a record reaches this.
 const NOWHERE: Offset = Offset(i64::MAX);
 
-/// Which records wait for the disk, and whether a flush is on its way.
+/// Which records `flush.messages` and `flush.ms` hold back, and whether a flush is on its way.
 #[derive(Debug)]
 struct State {
     /// Whether a flush is running or queued.
@@ -89,12 +90,12 @@ impl Flushes {
         }
     }
 
-    /// One past the last record that is on disk as far as required, in a log that ends at `end`.
-    pub(super) fn settled_end(&self, end: Offset) -> Offset {
+    /// One past the last record that is not held back, in a log that ends at `end`.
+    pub(super) fn released_end(&self, end: Offset) -> Offset {
         end.min(self.0.lock().held_from)
     }
 
-    /// Applies the durable end. Returns whether this settles any records. It is read under the lock, because a
+    /// Applies the durable end. Returns whether this releases any records. It is read under the lock, because a
     /// truncation lowers it before other records are held at the same offsets.
     fn on_durable(&self, durable_end: impl FnOnce() -> Offset) -> bool {
         let mut state = self.0.lock();
@@ -162,9 +163,8 @@ impl Partition {
             self.fail(error);
         })?;
 
-        let was_requested = self.reader().unflushed_offset().is_some();
         match self.with_open_log(|log| log.on_flushed(flushed)) {
-            Some(true) => self.settle(was_requested),
+            Some(true) => self.settle(),
             // The log was truncated meanwhile, and the records before that point may still wait.
             Some(false) => self.flush_in_background(),
             None => {}
@@ -173,18 +173,15 @@ impl Partition {
         Ok(())
     }
 
-    /// Releases what has waited for the durable end. `is_awaited` says that a coordinator may be among that.
-    fn settle(&self, is_awaited: bool) {
-        if self.flushes.on_durable(|| self.reader().durable_end()) {
-            match self.advance_high_watermark() {
-                Some(progress) => self.appends.complete(&progress),
-                // The fetcher waits for this before it reports the records to the leader.
-                None => self.wake_watchers(),
-            }
-        }
+    /// Releases what has waited for the durable end.
+    fn settle(&self) {
+        let has_released = self.flushes.on_durable(|| self.reader().durable_end());
 
-        if is_awaited {
-            self.wake_watchers();
+        match self.advance_high_watermark() {
+            Some(progress) if has_released => self.appends.complete(&progress),
+            Some(_) => {}
+            // The fetcher waits for this before it reports the records to the leader.
+            None => self.wake_watchers(),
         }
     }
 
@@ -220,8 +217,8 @@ impl Partition {
         }
     }
 
-    /// Lets `write` append records to the locked log, and sends them on their way to the disk. Records that the topic
-    /// wants flushed do not count until they are durable. Leaders, followers and mirrors all append through this.
+    /// Lets `write` append records to the locked log, and sends them on their way to the disk. Leaders, followers
+    /// and mirrors all append through this.
     pub(crate) fn write_records<T>(
         &self,
         log: &mut PartitionLog,
@@ -236,12 +233,13 @@ impl Partition {
 
         let written = write(log);
 
-        let needs_flush = may_need_flush && log.needs_flush(now_ms);
+        let end = self.reader().log_end_offset();
+        let is_held_back = may_need_flush && log.needs_flush(now_ms);
         if may_need_flush {
-            let unflushed = needs_flush.then(|| start..self.reader().log_end_offset());
-            self.flushes.end_writing(unflushed);
+            self.flushes.end_writing(is_held_back.then_some(start..end));
         }
 
+        let needs_flush = is_held_back || (end != start && log.needs_fsync());
         if log.take_rolled() || (needs_flush && !send_to_journal(self, log)) {
             self.flush_in_background();
         }
@@ -250,17 +248,33 @@ impl Partition {
         written
     }
 
-    /// Whether records that this follower has copied have to reach the disk before it reports them to the leader.
+    /// The part of the records before `released_end` that may count as replicated.
+    pub(super) fn settled_end(&self, released_end: Offset) -> Offset {
+        if self.config.load().fsync_enable {
+            released_end.min(self.reader().durable_end())
+        } else {
+            released_end
+        }
+    }
+
+    /// Whether records have to reach the disk before this replica commits them, or reports them to its leader.
     pub(crate) fn awaits_flush(&self) -> bool {
         let end = self.reader().log_end_offset();
         // After a failed flush, the partition is closed and nothing settles any more.
-        !self.is_closed() && self.flushes.settled_end(end) < end
+        !self.is_closed() && self.settled_end(self.flushes.released_end(end)) < end
+    }
+
+    /// Whether only this broker's own disk keeps the last records from being committed, because the partition has no
+    /// other replica.
+    #[must_use]
+    pub fn awaits_only_its_disk(&self) -> bool {
+        self.is_sole_replica.load(Ordering::Relaxed) && self.awaits_flush()
     }
 }
 
 impl JournalWaiter for Partition {
     fn on_journaled(&self) {
-        self.settle(self.reader().flush_offset() > Offset(0));
+        self.settle();
     }
 
     fn on_journal_refused(&self) {
@@ -289,14 +303,22 @@ struct BackgroundFlush(Arc<Partition>);
 impl BackgroundFlush {
     fn queue(self) {
         let pool = Arc::clone(&self.0.directory().pools().flushes);
-        pool.spawn(Box::new(move || self.run()));
+        let queued_at = Instant::now();
+        pool.spawn(Box::new(move || self.run(queued_at)));
     }
 
-    fn run(self) {
+    fn run(self, queued_at: Instant) {
         let partition = &self.0;
         partition.flushes.begin();
 
-        match partition.flush_log() {
+        let flushed = if partition.awaits_flush() {
+            let directory = partition.directory();
+            directory.run_awaited_sync(queued_at, || partition.flush_log())
+        } else {
+            partition.flush_log()
+        };
+
+        match flushed {
             // The records are in the log, and must not be committed before they are on disk.
             Err(error) if Fault::of(&error) == Fault::Shortage && !partition.is_closed() => {
                 let runtime = partition.environment.control_runtime.clone();
@@ -307,11 +329,6 @@ impl BackgroundFlush {
             }
             // Others may use the thread before the next one. Any other error has closed the partition.
             _ => {
-                // A coordinator may have asked for later records meanwhile.
-                if partition.reader().unflushed_offset().is_some() {
-                    partition.flushes.request();
-                }
-
                 if !partition.is_closed() && partition.flushes.end() {
                     self.queue();
                 }
@@ -329,10 +346,11 @@ fn write_back_in_background(partition: &Partition, log: &mut PartitionLog) {
 
     let this = partition.this.clone();
     let run = move || {
-        if let Err(error) = writeback.run()
-            && let Some(this) = this.upgrade()
-        {
-            this.fail(&error);
+        let written = writeback.run();
+        match (written, this.upgrade()) {
+            (Ok(()), Some(this)) => this.directory().on_written_back(),
+            (Err(error), Some(this)) => this.fail(&error),
+            (_, None) => {}
         }
     };
 
@@ -350,8 +368,8 @@ mod tests {
         flushes.end_writing(Some(Offset(start)..Offset(end)));
     }
 
-    fn settled_of_100(flushes: &Flushes) -> i64 {
-        flushes.settled_end(Offset(100)).0
+    fn released_of_100(flushes: &Flushes) -> i64 {
+        flushes.released_end(Offset(100)).0
     }
 
     #[test]
@@ -359,22 +377,22 @@ mod tests {
         let flushes = Flushes::default();
         flushes.begin_writing(Offset(90));
         assert_eq!(
-            settled_of_100(&flushes),
+            released_of_100(&flushes),
             90,
             "it is not known yet whether they need a flush"
         );
 
         flushes.end_writing(None);
-        assert_eq!(settled_of_100(&flushes), 100);
+        assert_eq!(released_of_100(&flushes), 100);
 
         hold(&flushes, 50, 60);
         hold(&flushes, 60, 80);
-        assert_eq!(settled_of_100(&flushes), 50);
+        assert_eq!(released_of_100(&flushes), 50);
         assert!(!flushes.on_durable(|| Offset(40)) && flushes.on_durable(|| Offset(60)));
-        assert_eq!(settled_of_100(&flushes), 60);
+        assert_eq!(released_of_100(&flushes), 60);
         assert!(flushes.on_durable(|| Offset(80)));
         assert_eq!(
-            settled_of_100(&flushes),
+            released_of_100(&flushes),
             100,
             "nothing after 80 requires a flush"
         );
@@ -385,12 +403,12 @@ mod tests {
         let flushes = Flushes::default();
         hold(&flushes, 50, 80);
         flushes.on_truncated(Offset(70));
-        assert_eq!(settled_of_100(&flushes), 50);
+        assert_eq!(released_of_100(&flushes), 50);
         assert!(flushes.on_durable(|| Offset(70)));
 
         hold(&flushes, 70, 90);
         flushes.on_truncated(Offset(70));
-        assert_eq!(settled_of_100(&flushes), 100);
+        assert_eq!(released_of_100(&flushes), 100);
     }
 
     #[test]

@@ -76,8 +76,6 @@ pub(crate) struct FollowerPosition {
     /// The epoch of the follower's last record, which lets the leader detect that the two logs have diverged.
     pub(crate) last_fetched_epoch: Option<LeaderEpoch>,
     pub(crate) high_watermark: Offset,
-    /// The first record that a coordinator wants on disk, and that is not there yet.
-    pub(crate) unflushed_offset: Option<Offset>,
     pub(crate) destination: Destination,
 }
 
@@ -178,7 +176,6 @@ impl Partition {
             },
             last_fetched_epoch: self.reader().latest_epoch(),
             high_watermark: self.high_watermark(),
-            unflushed_offset: self.reader().unflushed_offset(),
             destination: Destination::Log,
         };
 
@@ -239,11 +236,6 @@ impl<'a> Follower<'a> {
             Err(FollowingError::Overtaken)
         };
 
-        // A response may have asked for a flush even if its records are refused, as those of a former leader are.
-        if self.partition.reader().unflushed_offset().is_some() {
-            self.partition.flush_in_background();
-        }
-
         self.partition.mark();
         if let Err(FollowingError::Append(FollowError::Storage(error))) = &result {
             self.partition.fail(error);
@@ -253,8 +245,8 @@ impl<'a> Follower<'a> {
     }
 
     /// Appends records from the leader. Also adopts the leader's log start offset, and its high watermark up to the end
-    /// of this log. If the topic requires the records to be on disk, [`Partition::awaits_flush`] holds until they
-    /// are. Begins a resync instead if compaction may have made this log miss a tombstone or a marker.
+    /// of this log. If the records have to be on disk, [`Partition::awaits_flush`] holds until they are.
+    /// Begins a resync instead if compaction may have made this log miss a tombstone or a marker.
     pub(crate) fn append(&self, fetched: &FetchedRecords) -> Result<(), FollowingError> {
         let FetchedRecords {
             ref records,

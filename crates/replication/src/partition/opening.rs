@@ -31,16 +31,10 @@ impl OpenedLog<'_> {
         metadata: OpeningMetadata,
     ) -> Arc<Partition> {
         let log = &self.log;
-        if self.topic_partition.topic.is_internal() {
-            // The log does not record which records its coordinator wanted on all disks, and a follower may lack them.
-            log.reader()
-                .require_flush_below(log.reader().log_end_offset());
-        }
-
-        let has_unsynced_segments = log.has_unsynced_segments();
-        let lacks_flush = (log.may_need_flushes()
-            && log.reader().durable_end() < log.reader().log_end_offset())
-            || log.reader().unflushed_offset().is_some();
+        // A quiet log may not roll for days. Until its segments are synced, nothing would prove their loss.
+        let wants_flush = log.has_unsynced_segments() || log.needs_fsync();
+        let lacks_flush =
+            log.may_need_flushes() && log.reader().durable_end() < log.reader().log_end_offset();
 
         let partition = Partition::new(self, traffic, Arc::clone(shared));
         partition.evidence.collect(&partition, metadata);
@@ -49,8 +43,7 @@ impl OpenedLog<'_> {
             // A killed process leaves records in the page cache, which would now count as replicated. A failure has
             // been reported, and has taken the directory offline.
             let _ = partition.flush_log();
-        } else if has_unsynced_segments {
-            // A quiet log may not roll for days. Until its segments are synced, nothing would prove their loss.
+        } else if wants_flush {
             partition.flush_in_background();
         }
 

@@ -3,9 +3,9 @@
 //! Each leader has `num.replica.fetchers` lanes, each with its own task and connection. A partition always uses the
 //! same lane. A lane has one request in flight at a time, which the leader holds until new data arrives.
 //!
-//! The offset of a fetch tells the leader that all records before it are replicated. So if a topic requires flushes,
-//! its partition is fetched again only once the records are on disk, as in Kafka. Other partitions of the lane do not
-//! wait for a slow disk. A flush that only a coordinator wants stops no fetch: each request says whether it has ended.
+//! The offset of a fetch tells the leader that all records before it are replicated. So a partition is fetched again
+//! only once its records are on disk, as far as the settings require that. Other partitions of the lane do not wait for
+//! a slow disk.
 
 mod log_changes;
 mod log_state;
@@ -466,7 +466,7 @@ impl FetcherTask {
     /// How long the leader may hold the next request. A flush that has just begun is likely to end soon, while one on a
     /// slow disk must not cause a request in every millisecond.
     fn wait_max(&self, due: &FetchPlan) -> Duration {
-        if due.flushing.is_empty() && !due.reports_flush {
+        if due.flushing.is_empty() {
             return self.settings.wait_max;
         }
 
@@ -498,7 +498,6 @@ impl FetcherTask {
                 log_start_offset: position.log_start_offset.0,
                 partition_max_bytes: settings.partition_max_bytes,
                 high_watermark: position.high_watermark.0,
-                unflushed_offset: position.unflushed_offset.map_or(-1, |offset| offset.0),
                 ..FetchPartition::default()
             });
 
@@ -544,16 +543,14 @@ impl FetcherTask {
                         return Ok(());
                     }
 
-                    let flush = AwaitedFlush::new(partition, &self.flushed);
-                    if flush.is_some() || answer.flush_offset > 0 {
-                        self.flush_began = Instant::now();
-                    }
-                    flushes.extend(flush);
+                    flushes.extend(AwaitedFlush::new(partition, &self.flushed));
                 }
             }
         }
 
         if !flushes.is_empty() {
+            self.flush_began = Instant::now();
+
             let flushed = async {
                 while flushes.iter().any(|flush| awaits_disk(&flush.partition)) {
                     self.flushed.woken().await;
@@ -727,12 +724,6 @@ impl FetcherTask {
                     Ok(records) => records,
                     Err(next) => return next,
                 };
-
-                if answer.flush_offset > 0 {
-                    partition
-                        .reader()
-                        .require_flush_below(Offset(answer.flush_offset));
-                }
 
                 let fetched = FetchedRecords {
                     offset: position.offset,

@@ -1,12 +1,13 @@
 //! When appends complete, and when they are committed.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_config::TopicConfig;
 use dohle_model::{BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 use tokio::time::timeout;
 
-use super::{append, batch, end, fetched, fixture, lead, read, start_append};
+use super::{append, batch, end, fetched, fixture, lead, read, start_append, unsynced};
 use crate::partition::fetch_waiters::{AwaitedEnd, FetchWaiter};
 use crate::partition::leading::append_completion::ProduceError;
 use crate::partition::leading::append_queue::RequiredAcks;
@@ -14,7 +15,7 @@ use crate::partition::locked_log::LockedLog;
 
 #[tokio::test(start_paused = true)]
 async fn sole_replica_commits_appends_immediately() {
-    let fixture = fixture(TopicConfig::default());
+    let fixture = fixture(unsynced());
     let appended = append(&fixture.partition, "a", RequiredAcks::All)
         .await
         .unwrap();
@@ -32,7 +33,7 @@ async fn sole_replica_commits_appends_immediately() {
 
 #[tokio::test(start_paused = true)]
 async fn appends_queued_while_the_log_is_locked_are_written_on_unlock() {
-    let fixture = fixture(TopicConfig::default());
+    let fixture = fixture(unsynced());
     let partition = &fixture.partition;
     let log = LockedLog::for_test(partition);
     let left = start_append(partition, "a", RequiredAcks::All);
@@ -77,7 +78,7 @@ async fn result_after_a_timeout_is_ignored() {
 
 #[tokio::test(start_paused = true)]
 async fn acks_all_waits_for_the_followers() {
-    let fixture = fixture(TopicConfig::default());
+    let fixture = fixture(unsynced());
     let partition = &fixture.partition;
     lead(partition, &[1, 2], &[1, 2], 1);
 
@@ -135,6 +136,48 @@ async fn acks_all_requires_min_insync_replicas() {
         Offset(0),
         "not committed, so not visible"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn by_default_only_the_commit_waits_for_the_disk() {
+    let fixture = fixture(TopicConfig::default());
+    let partition = &fixture.partition;
+    assert!(start_append(partition, "a", RequiredAcks::Leader).is_complete());
+
+    let committed = start_append(partition, "b", RequiredAcks::All);
+    assert!(!committed.is_complete());
+    assert_eq!(partition.high_watermark(), Offset(0));
+
+    committed.wait().await;
+    assert_eq!(partition.high_watermark(), Offset(2));
+    assert_eq!(partition.reader().durable_end(), Offset(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn records_from_before_syncs_were_turned_on_get_theirs() {
+    let fixture = fixture(unsynced());
+    let partition = &fixture.partition;
+    lead(partition, &[1, 2], &[1, 2], 1);
+    let waiting = start_append(partition, "a", RequiredAcks::All);
+
+    partition.set_config(Arc::default());
+    fetched(partition, 2, 1, None);
+    assert!(!waiting.is_complete());
+
+    waiting.wait().await;
+    assert_eq!(partition.reader().durable_end(), Offset(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn flush_messages_limits_the_acknowledged_records_that_are_on_their_way_to_the_disk() {
+    let fixture = fixture(TopicConfig {
+        flush_messages: 3,
+        ..TopicConfig::default()
+    });
+
+    let append = |value| start_append(&fixture.partition, value, RequiredAcks::Leader);
+    let are_complete = ["a", "b", "c"].map(|value| append(value).is_complete());
+    assert_eq!(are_complete, [true, true, false]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -26,7 +26,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
 use super::leadership::{copied, follow};
-use super::{Fixture, end, fixture, open};
+use super::{Fixture, end, fixture, open, unsynced};
 use crate::partition::Partition;
 use crate::partition::locked_log::LockedLog;
 use crate::partition::opening::OpenedLog;
@@ -341,7 +341,7 @@ fn other_partition(fixture: &Fixture) -> Arc<Partition> {
 async fn other_partitions_do_not_wait_for_a_slow_flush() {
     let Fixture {
         disk, environment, ..
-    } = fixture(config());
+    } = fixture(unsynced());
     let stuck = Arc::new(Stuck::default());
     let environment = Environment {
         offload: Arc::clone(&stuck) as _,
@@ -461,53 +461,6 @@ async fn lane_asks_again_soon_after_a_flush_has_begun_and_less_often_while_it_la
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn follower_goes_on_fetching_during_a_flush_for_a_coordinator_and_reports_its_end() {
-    let Fixture {
-        disk, environment, ..
-    } = fixture(config());
-    let stuck = Arc::new(Stuck::default());
-    let environment = Environment {
-        offload: Arc::clone(&stuck) as _,
-        ..environment
-    };
-    let slow = open(disk, environment, config());
-    let (fetchers, mut requests) = fetchers(&slow);
-    follow(&slow.partition, 1);
-    fetchers.assign(&slow.partition, Some(LEADER));
-
-    let mut first = response(&slow.partition, Some(copied(0, 1, "a")));
-    first.responses[0].partitions[0].flush_offset = 1;
-    next(&mut requests).await.1.send(first).unwrap();
-
-    for offset in 1..3 {
-        let (request, answer) = next(&mut requests).await;
-        let asked = &request.topics[0].partitions[0];
-        assert_eq!(
-            (
-                asked.fetch_offset,
-                asked.unflushed_offset,
-                request.max_wait_ms
-            ),
-            (offset, 0, 1)
-        );
-
-        answer
-            .send(response(&slow.partition, Some(copied(offset, 1, "a"))))
-            .unwrap();
-    }
-
-    let (_, answer) = next(&mut requests).await;
-    let flushes = std::mem::take(&mut *stuck.0.lock());
-    for flush in flushes {
-        flush();
-    }
-    answer.send(FetchResponse::default()).unwrap();
-
-    let (request, _answer) = next(&mut requests).await;
-    assert_eq!(request.topics[0].partitions[0].unflushed_offset, -1);
-}
-
 fn fetch_offsets(request: &FetchRequest) -> Vec<(Uuid, i64)> {
     request
         .topics
@@ -600,7 +553,7 @@ async fn other_partitions_are_fetched_while_an_append_blocks_the_worker_of_their
 async fn partition_is_not_fetched_while_a_pool_appends_to_it() {
     let Fixture {
         disk, environment, ..
-    } = fixture(config());
+    } = fixture(unsynced());
     let stuck = Arc::new(Stuck::default());
     let slow = open(
         disk,
@@ -608,7 +561,7 @@ async fn partition_is_not_fetched_while_a_pool_appends_to_it() {
             offload: Arc::clone(&stuck) as _,
             ..environment
         },
-        config(),
+        unsynced(),
     );
 
     let other = other_partition(&slow);

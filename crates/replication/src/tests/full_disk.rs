@@ -71,6 +71,7 @@ async fn almost_full_disk_refuses_records_and_nothing_else() {
     let marker = ValidatedBatch::own(marker, TransactionCheck::Nothing).unwrap();
     partition.enqueue_append(marker, RequiredAcks::All, &completion, 0, None);
     partition.drain_appends();
+    completion.wait().await;
     completion.take_results().remove(0).unwrap();
     assert!(read(partition, Offset(0), 1).unwrap().size_bytes > 0);
     assert_eq!(
@@ -89,7 +90,11 @@ async fn disk_that_fills_up_at_any_byte_keeps_no_part_of_a_batch() {
     let size = batch("b").bytes.len();
     for room in 0..=size {
         for is_killed in [false, true] {
-            let before = fixture(TopicConfig::default());
+            // The disk that stands for the kill would fail a sync.
+            let before = fixture(TopicConfig {
+                fsync_enable: !is_killed,
+                ..TopicConfig::default()
+            });
             append(&before.partition, "a", RequiredAcks::All)
                 .await
                 .unwrap();

@@ -4,17 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_config::TopicConfig;
-use dohle_model::{BrokerId, LeaderEpoch, Offset, PartitionEpoch};
+use dohle_model::{BrokerId, Offset, PartitionEpoch};
 use dohle_protocol::messages::FetchResponse;
 use dohle_protocol::transactions::{TransactionCheck, TransactionMarker};
 use dohle_protocol::validation::ValidatedBatch;
-use tokio::time::{advance, timeout};
+use tokio::time::advance;
 
 use super::fetching::{LEADER, config, fetchers, next, response};
-use super::leadership::{copied, first_record, follow};
+use super::leadership::{copied, follow};
 use super::{fetched, fixture, lead, start_append};
-use crate::partition::fetch_waiters::{AwaitedEnd, FetchWaiter};
-use crate::partition::following::{Follower, FollowingError, LeaderBounds};
 use crate::partition::leading::append_completion::AppendCompletion;
 use crate::partition::leading::append_queue::RequiredAcks;
 use crate::partition::leading::idle_partitions::IdlePartitions;
@@ -177,37 +175,6 @@ async fn marker_marks_the_partition_for_consumers_before_it_is_committed() {
 
     partition.drain_appends();
     assert!(idle.take_marked().is_some());
-}
-
-#[tokio::test(start_paused = true)]
-async fn flush_that_a_former_leader_asks_for_is_made_and_marks_the_partition() {
-    let fixture = fixture(config());
-    let partition = &fixture.partition;
-    let bounds = LeaderBounds {
-        high_watermark: Offset(1),
-        log_start_offset: Offset(0),
-    };
-    let answer = first_record(1, "a", bounds);
-    follow(partition, 1);
-    Follower::new(partition, LeaderEpoch(1))
-        .append(&answer)
-        .unwrap();
-
-    follow(partition, 2);
-    let mut idle = IdlePartitions::default();
-    assert!(idle.insert(partition, (), || true));
-
-    partition.reader().require_flush_below(Offset(1));
-    assert_eq!(partition.reader().unflushed_offset(), Some(Offset(0)));
-
-    let late = Follower::new(partition, LeaderEpoch(1)).append(&answer);
-    assert!(matches!(late, Err(FollowingError::Overtaken)));
-    assert!(idle.take_marked().is_some());
-
-    let flushed = FetchWaiter::new(AwaitedEnd::Log);
-    partition.watch(&flushed);
-    timeout(SECOND, flushed.woken()).await.unwrap();
-    assert_eq!(partition.reader().unflushed_offset(), None);
 }
 
 #[cfg(debug_assertions)]

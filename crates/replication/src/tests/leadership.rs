@@ -10,7 +10,7 @@ use dohle_model::{BrokerId, LeaderEpoch, Offset};
 use dohle_seams::OffloadExt;
 use dohle_seams::live::ThreadPool;
 
-use super::{append, batch, end, fetched, fixture, lead, start_append};
+use super::{append, batch, end, fetched, fixture, lead, start_append, unsynced};
 use crate::partition::fetch_waiters::{AwaitedEnd, FetchWaiter};
 use crate::partition::following::{FetchedRecords, FollowedLeader, Follower, LeaderBounds};
 use crate::partition::leading::append_completion::{AppendCompletion, ProduceError};
@@ -131,11 +131,7 @@ fn replace_first_record(partition: &Partition, leader_epoch: i32) {
 #[tokio::test(start_paused = true)]
 async fn append_that_waits_for_the_disk_ends_with_its_leadership() {
     for leads_again in [false, true] {
-        for acks in [
-            RequiredAcks::All,
-            RequiredAcks::Leader,
-            RequiredAcks::AllToldEarly,
-        ] {
+        for acks in [RequiredAcks::All, RequiredAcks::Leader] {
             let fixture = fixture(TopicConfig {
                 flush_messages: 1,
                 ..TopicConfig::default()
@@ -195,7 +191,7 @@ async fn records_copied_as_a_follower_are_on_disk_before_a_leader_commits_more()
 
 #[tokio::test(start_paused = true)]
 async fn leadership_goes_on_if_only_the_epoch_changes() {
-    let fixture = fixture(TopicConfig::default());
+    let fixture = fixture(unsynced());
     let partition = &fixture.partition;
     lead(partition, &[1, 2, 3], &[1, 2, 3], 5);
 
@@ -233,7 +229,7 @@ async fn leadership_goes_on_if_only_the_epoch_changes() {
 
 #[tokio::test(start_paused = true)]
 async fn batch_for_an_earlier_leadership_is_refused() {
-    let fixture = fixture(TopicConfig::default());
+    let fixture = fixture(unsynced());
     let partition = &fixture.partition;
     lead(partition, &[1], &[1], 3);
 

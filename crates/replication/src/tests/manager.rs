@@ -768,8 +768,8 @@ async fn checkpoints_of_a_stray_do_not_apply_to_a_later_topic_of_the_same_name()
 
         let of = manager.partitions()[0].topic_partition().clone();
 
-        // As after a crash, nothing more is written. First let background tasks release the lock.
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        // As after a crash, nothing more is written. Between two periodic jobs, no task holds the lock.
+        tokio::time::sleep(Duration::from_millis(1500)).await;
         drop(manager);
 
         let directory = LogDirectory::open(Arc::clone(&environment.disk), Path::new("/a")).unwrap();

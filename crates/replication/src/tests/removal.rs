@@ -19,7 +19,7 @@ use dohle_seams::{Disk, OffloadExt};
 use super::fetching::{LEADER, config, fetchers, next, response};
 use super::leadership::{copied, follow};
 use super::manager::{Metadata, folders_in, new_world, remove, start, topic};
-use super::{Fixture, append, end, fetched, fixture, lead};
+use super::{Fixture, append, end, fetched, fixture, lead, unsynced};
 use crate::partition::Partition;
 use crate::partition::following::{FetchedRecords, FollowedLeader, Follower, LeaderBounds};
 use crate::partition::leading::append_completion::AppendCompletion;
@@ -32,7 +32,7 @@ async fn leader() -> Fixture {
     let fixture = fixture(TopicConfig {
         segment_bytes: 250,
         retention_ms: -1,
-        ..TopicConfig::default()
+        ..unsynced()
     });
     lead(&fixture.partition, &[1, 2], &[1, 2], 1);
 
@@ -391,7 +391,7 @@ async fn follower_deletes_the_segments_before_the_start_of_its_leader_at_once() 
 async fn follower_keeps_an_active_segment_with_new_records_under_a_short_retention() {
     let fixture = fixture(TopicConfig {
         retention_ms: 60_000,
-        ..TopicConfig::default()
+        ..unsynced()
     });
     let partition = &fixture.partition;
     lead(partition, &[1, 2], &[1, 2], 1);
@@ -418,7 +418,7 @@ async fn follower_keeps_an_active_segment_with_new_records_under_a_short_retenti
 /// If it began again at the leader's start, it would be in the ISR without the committed records.
 #[tokio::test(start_paused = true)]
 async fn in_sync_replica_whose_whole_log_has_expired_keeps_its_end_after_a_hand_over() {
-    let Fixture { partition, .. } = &fixture(TopicConfig::default());
+    let Fixture { partition, .. } = &fixture(unsynced());
     append(partition, "expired", RequiredAcks::Leader)
         .await
         .unwrap();

@@ -17,7 +17,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{sleep, timeout};
 
 use super::fetching::{Asked, fetchers, response};
-use super::{Fixture, end, fetched, fixture, lead, open, seeded_fixture};
+use super::{Fixture, end, fetched, fixture, lead, open, seeded_fixture, unsynced};
 use crate::partition::Partition;
 use crate::partition::compacting::RunningCompaction;
 use crate::partition::following::FollowedLeader;
@@ -43,7 +43,7 @@ fn config() -> TopicConfig {
     TopicConfig {
         cleanup_policy,
         delete_retention_ms: RETENTION.as_millis().try_into().unwrap(),
-        ..TopicConfig::default()
+        ..unsynced()
     }
 }
 
@@ -487,7 +487,7 @@ async fn gap_replaces_a_log_only_if_the_topic_is_known_to_have_been_compacted() 
 
         follower.partition.set_config(Arc::new(TopicConfig {
             retention_ms: -1,
-            ..TopicConfig::default()
+            ..unsynced()
         }));
 
         let mut pair = Pair::new(&leader, Program::Dohle, follower);

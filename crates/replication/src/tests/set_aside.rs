@@ -13,7 +13,7 @@ use tokio::time::{Instant, advance, sleep};
 
 use super::leadership::follow;
 use super::manager::{FOLDERS, Metadata, folders_in, new_world, remove, start, topic};
-use super::{Fixture, append, end, fetched, fixture, lead};
+use super::{Fixture, append, end, fetched, fixture, lead, unsynced};
 use crate::directories::disk_reserve::DirectorySpace;
 use crate::directories::set_aside::SetAsideRetention;
 use crate::partition::Partition;
@@ -24,7 +24,7 @@ use crate::partition::leading::append_queue::RequiredAcks;
 async fn ten_records() -> Fixture {
     let fixture = fixture(TopicConfig {
         segment_bytes: 250,
-        ..TopicConfig::default()
+        ..unsynced()
     });
     for number in 0..10 {
         append(
@@ -402,7 +402,7 @@ async fn truncated_records_may_be_the_last_copy_unless_they_were_on_their_way_at
     {
         let fixture = fixture(TopicConfig {
             retention_ms: -1,
-            ..TopicConfig::default()
+            ..unsynced()
         });
         lead(&fixture.partition, &[1, 2], &[1, 2], 0);
 
@@ -478,7 +478,7 @@ async fn records_before_the_start_of_a_new_leader_may_be_the_last_copy_if_the_re
 async fn set_a_record_aside(partition: &Partition) {
     partition.set_config(Arc::new(TopicConfig {
         retention_ms: -1,
-        ..TopicConfig::default()
+        ..unsynced()
     }));
     append(partition, "diverged", RequiredAcks::Leader)
         .await

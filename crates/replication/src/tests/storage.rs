@@ -84,13 +84,7 @@ async fn disk_that_finishes_no_write_takes_the_directory_offline() {
 #[tokio::test(start_paused = true)]
 async fn flushed_records_survive_power_loss() {
     for seed in 0..20 {
-        let before = seeded_fixture(
-            seed,
-            TopicConfig {
-                flush_messages: 1,
-                ..TopicConfig::default()
-            },
-        );
+        let before = seeded_fixture(seed, TopicConfig::default());
 
         for value in ["a", "b", "c"] {
             append(&before.partition, value, RequiredAcks::All)
@@ -108,6 +102,7 @@ async fn flushed_records_survive_power_loss() {
             before.environment.clone(),
             TopicConfig::default(),
         );
+        after.partition.flush().await.unwrap();
         assert_eq!(end(&after.partition), Offset(3));
         assert_eq!(
             after.partition.high_watermark(),

@@ -6,7 +6,7 @@ use dohle_config::TopicConfig;
 use dohle_model::Offset;
 use dohle_protocol::ErrorCode;
 
-use super::{Fixture, append, fixture, start_append};
+use super::{Fixture, append, fixture, start_append, unsynced};
 use crate::partition::leading::append_queue::RequiredAcks;
 use crate::partition::locked_log::LockedLog;
 
@@ -36,7 +36,7 @@ async fn append_large(fixture: &Fixture, count: usize) {
 
 #[tokio::test(start_paused = true)]
 async fn only_finished_chunks_are_written_back_and_they_do_not_count_as_flushed() {
-    let fixture = fixture(TopicConfig::default());
+    let fixture = fixture(unsynced());
     append_large(&fixture, 2).await;
     assert_eq!(writebacks(&fixture).await, [0; 0]);
 
@@ -55,7 +55,7 @@ async fn only_finished_chunks_are_written_back_and_they_do_not_count_as_flushed(
 async fn large_append_is_written_back_one_chunk_at_a_time() {
     let fixture = fixture(TopicConfig {
         max_message_bytes: 4 << 20,
-        ..TopicConfig::default()
+        ..unsynced()
     });
     append(&fixture.partition, &"x".repeat(3 << 20), RequiredAcks::All)
         .await
@@ -68,7 +68,7 @@ async fn large_append_is_written_back_one_chunk_at_a_time() {
 async fn new_segment_has_chunks_of_its_own() {
     let fixture = fixture(TopicConfig {
         segment_bytes: 3 << 20,
-        ..TopicConfig::default()
+        ..unsynced()
     });
     append_large(&fixture, 7 + 2).await;
     assert_eq!(writebacks(&fixture).await, [0; 0]);
@@ -79,7 +79,7 @@ async fn new_segment_has_chunks_of_its_own() {
 
 #[tokio::test(start_paused = true)]
 async fn failed_writeback_takes_the_directory_offline() {
-    let mut fixture = fixture(TopicConfig::default());
+    let mut fixture = fixture(unsynced());
     append_large(&fixture, 2).await;
 
     // The append is written at once, and its writeback only when this task waits.

@@ -78,6 +78,13 @@ pub(super) fn cases() -> Vec<Box<dyn Case>> {
             flushes: true,
             ..small_batches
         },
+        // With `--slow-disks`, a sync for each of these records would need more operations than the disks have.
+        Steady {
+            row: 41,
+            name: "cluster-keyed-2000",
+            load: Load::keyed(Rate::PerSecond(2000)),
+            ..small_batches
+        },
     ];
 
     cases

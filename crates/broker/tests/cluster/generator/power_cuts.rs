@@ -3,13 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::{COMPACTED, Generator, SHARE_PROPERTIES, timeouts};
+use super::{COMPACTED, FSYNC, Generator, SHARE_PROPERTIES, timeouts};
 use crate::billing::{JOBS, PAYMENTS};
 use crate::faults::Fault;
 use crate::ledger::LEDGER;
 use crate::scenario::{Clients, Planned, Scenario};
 
-const SYNCS: &str = "log.flush.interval.messages";
 /// These decide what a start finds on the disk.
 const PROPERTIES: &[(&str, &[&str])] = &[
     ("log.cleaner.backoff.ms", &["500"]),
@@ -112,7 +111,7 @@ impl Generator {
     }
 }
 
-/// The brokers sync each write, so the crowd must not lose anything.
+/// The brokers sync as they do by default, so the crowd must not lose anything.
 pub(crate) fn synced_scenario(seed: u64, cuts: u64) -> Scenario {
     let generator = Generator::new(seed);
 
@@ -126,7 +125,6 @@ pub(crate) fn synced_scenario(seed: u64, cuts: u64) -> Scenario {
 
     let mut scenario =
         generator.scenario_with_power_cuts(seed, &clients, generator.power_cuts(cuts, 3000));
-    scenario.properties.insert(SYNCS.to_owned(), "1".to_owned());
     scenario
         .topics
         .insert(LEDGER.to_owned(), generator.settings(&COMPACTED, 1));
@@ -140,10 +138,15 @@ pub(crate) fn unsynced_scenario(seed: u64, cuts: u64) -> Scenario {
     let clients = [Clients::Mixed, Clients::Billing];
     let mut scenario =
         generator.scenario_with_power_cuts(seed, &clients, generator.power_cuts(cuts, 6000));
+    scenario
+        .properties
+        .insert(FSYNC.to_owned(), "false".to_owned());
+
     let messages = match seed % 4 {
         0 | 2 => 1,
         1 => {
-            scenario.properties.insert(SYNCS.to_owned(), "1".to_owned());
+            let each_write = ("log.flush.interval.messages".to_owned(), "1".to_owned());
+            scenario.properties.extend([each_write]);
             i64::MAX
         }
         _ => return scenario,

@@ -44,13 +44,6 @@ pub(super) fn routine_scenario(generator: &Generator, seed: u64) -> Scenario {
         interval.to_owned(),
     );
 
-    // Status has a note about a topic that is synced while the internal ones are not.
-    for settings in scenario.topics.values_mut() {
-        settings.remove("flush.messages");
-    }
-
-    scenario.topics.retain(|_, settings| !settings.is_empty());
-
     scenario.faults = generator.restarts();
     generator.add_moves(&mut scenario.faults);
     generator.add_changes(&mut scenario);

@@ -55,10 +55,8 @@ impl Progress<'_> {
             }
             // After a fault, they may be the last copy.
             Finding::RecordsSetAside { .. } => !scenario.is_routine,
-            // The operator has chosen these settings, and these numbers of replicas.
-            Finding::UnsyncedInternalTopics { .. } | Finding::DependsOnOneRack(_) => {
-                !scenario.is_routine
-            }
+            // The operator has chosen these numbers of replicas.
+            Finding::DependsOnOneRack(_) => !scenario.is_routine,
             // A rebuilt quorum cannot tell which stray partitions are still needed.
             Finding::StrayTopics(_) => self.stage.has_stale_limits.get(),
             // A mirror and a restore bring the settings of the groups, but not the topic of their dead letters.

@@ -9,10 +9,9 @@ use dohle_balancer::Racks;
 use dohle_model::{BrokerId, TopicName, Uuid};
 
 use super::{AffectedPartitions, Finding, NAMED_MAX};
-use crate::admin::dead_letters::JOURNAL_SUFFIX;
 use crate::admin::{
     BlockingCause, BrokerCondition, BrokerDown, BrokerState, ClusterHealth, HangingTransactions,
-    HiddenPart, Liveness, PartitionHealth, QuorumInfo,
+    HiddenPart, Liveness, PartitionHealth, QuorumInfo, Syncs,
 };
 use crate::cluster::Node;
 
@@ -173,7 +172,7 @@ impl ClusterHealth {
             self.affected(|it| !it.survives_rack(&racks) && !it.could_survive_rack(&racks));
         findings.extend(depending.map(Finding::DependsOnOneRack));
         findings.extend(self.unreplicated_internal_topics());
-        findings.extend(self.unsynced_internal_topics());
+        findings.extend(self.unsynced_brokers());
 
         findings.extend(
             self.hanging_transactions
@@ -336,27 +335,22 @@ impl ClusterHealth {
         (!internal.is_empty()).then_some(Finding::UnreplicatedInternalTopics(internal))
     }
 
-    fn unsynced_internal_topics(&self) -> Option<Finding> {
-        let topics = &self.syncs_each_record;
-        // Such a topic has copied the setting from its dead-letter topic, and keeps it when that one loses it.
-        let is_journal = |topic: &str| {
-            topic
-                .strip_suffix(JOURNAL_SUFFIX)
-                .is_some_and(|it| topics.contains_key(it))
-        };
+    /// An operator who has turned the syncs of all brokers off needs no reminder.
+    fn unsynced_brokers(&self) -> Option<Finding> {
+        let hosts: BTreeSet<_> = self.partitions.iter().flat_map(|it| &it.replicas).collect();
+        let known = self.brokers.iter().filter_map(|broker| {
+            let syncs = broker.state.as_ref().ok()?.syncs?;
+            Some((broker.node.id, syncs))
+        });
 
-        let mut synced = Vec::new();
-        let mut internal = Vec::new();
-        for (topic, is_synced) in topics {
-            match (TopicName::from(topic.as_str()).is_internal(), is_synced) {
-                (true, false) => internal.push(topic.clone()),
-                (false, true) if !is_journal(topic) => synced.push(topic.clone()),
-                _ => {}
-            }
+        let hosting: Vec<_> = known.filter(|(id, _)| hosts.contains(id)).collect();
+        if hosting.iter().all(|(_, syncs)| *syncs == Syncs::TurnedOff) {
+            return None;
         }
 
-        (!synced.is_empty() && !internal.is_empty())
-            .then_some(Finding::UnsyncedInternalTopics { internal, synced })
+        let unsynced = hosting.iter().filter(|(_, syncs)| *syncs != Syncs::Always);
+        let ids: Vec<_> = unsynced.map(|(id, _)| *id).collect();
+        (!ids.is_empty()).then_some(Finding::BrokersUnsynced(ids))
     }
 
     fn findings_in_groups(&self) -> Vec<Finding> {

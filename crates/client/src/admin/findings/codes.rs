@@ -133,7 +133,8 @@ finding_codes! {
     RacksBadlyUsed = "racks-badly-used", Note, None;
     RacksTooFew = "racks-too-few", Note, None;
     InternalTopicUnreplicated = "internal-topic-unreplicated", Note, None;
-    InternalTopicUnsynced = "internal-topic-unsynced", Note, None;
+    BrokerUnsynced = "broker-unsynced", Note, None;
+    DiskTooSlow = "disk-too-slow", Note, None;
     TopicRulesBroken = "topic-rules-broken", Note, None;
     RecordsSetAside = "records-set-aside", Note, None;
     StrayTopics = "stray-topics", Note, None;

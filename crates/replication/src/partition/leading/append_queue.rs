@@ -1,5 +1,5 @@
-//! The appends of one partition, from their arrival to their acknowledgement. They wait first for the log, then for the
-//! disk if the topic asks for flushes (`flush.messages`), and with `acks=all` for the high watermark.
+//! The appends of one partition, from their arrival to their acknowledgement. They wait first for the log. With
+//! `acks=all` they then wait for the high watermark, and otherwise for the disk if `flush.messages` asks for that.
 //!
 //! Everything written belongs to the leadership in which it was written, and is refused when that ends: from then on,
 //! other records may take the same offsets.
@@ -195,10 +195,10 @@ impl AppendQueue {
     ) -> bool {
         let end_offset = appended.last_offset.plus(1);
         let waits_for_commit = append.required_acks.waits_for_commit();
-        let reached = if waits_for_commit {
-            progress.high_watermark
-        } else {
-            progress.settled_end
+        let reached = match append.required_acks {
+            RequiredAcks::Leader => progress.released_end,
+            RequiredAcks::All => progress.high_watermark,
+            RequiredAcks::AllToldEarly => end_offset,
         };
         if end_offset <= reached {
             append.completion.complete(append.index, Ok(appended));
@@ -255,7 +255,7 @@ impl AppendQueue {
             // A repeated batch has its old, lower offsets, so the list is not always in log order.
             for_disk
                 .unflushed
-                .extract_if(.., |waiting| waiting.end_offset <= progress.settled_end)
+                .extract_if(.., |waiting| waiting.end_offset <= progress.released_end)
                 .for_each(DelayedAppend::complete);
         }
 

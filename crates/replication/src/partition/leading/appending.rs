@@ -277,10 +277,6 @@ impl<'a> Appender<'a> {
             self.partition.mark();
         }
 
-        if self.partition.reader().unflushed_offset().is_some() {
-            self.partition.flush_in_background();
-        }
-
         if !appended.is_empty() {
             self.finish_appends(leadership, appended);
         }

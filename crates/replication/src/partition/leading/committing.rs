@@ -31,8 +31,8 @@ pub(crate) struct Progress {
     pub(crate) leadership: LeaderEpoch,
     /// Everything before this offset is committed.
     pub(crate) high_watermark: Offset,
-    /// Everything before this offset is on disk, as far as the topic requires it.
-    pub(crate) settled_end: Offset,
+    /// Everything before this offset is on disk, as far as `flush.messages` and `flush.ms` require it.
+    pub(crate) released_end: Offset,
 }
 
 impl Partition {
@@ -68,34 +68,18 @@ impl Partition {
             .unwrap_or(PartitionError::NotLeader))
     }
 
-    /// Like [`Self::committed_in`], but not beyond a record that a coordinator wants on disk, and that some in-sync
-    /// replica has not flushed yet. The partition's watchers are woken when it rises.
-    ///
-    /// # Errors
-    /// The same as for [`Self::committed_in`].
-    pub fn flushed_in(&self, epoch: LeaderEpoch) -> Result<Offset, PartitionError> {
-        // Read first: a replica that has a committed record has reported by then whether it is on its disk.
-        let committed = self.committed_in(epoch)?;
-        let of_followers = self.role.leader().map(|leader| leader.unflushed_offset());
-        let of_followers = of_followers.ok_or(PartitionError::NotLeader)?;
-
-        let unflushed = of_followers
-            .into_iter()
-            .chain(self.reader().unflushed_offset());
-        Ok(unflushed.fold(committed, Offset::min))
-    }
-
     /// Advances the high watermark to what the replicas have, and completes the requests that wait for it. Returns
     /// `None` if this broker does not lead.
     pub(crate) fn advance_high_watermark(&self) -> Option<Progress> {
         let leader = self.role.leader()?;
-        let settled_end = self.flushes.settled_end(self.reader().log_end_offset());
+        let released_end = self.flushes.released_end(self.reader().log_end_offset());
+        let settled_end = self.settled_end(released_end);
         let replicated_end = leader.high_watermark(settled_end).unwrap_or(Offset(0));
         let committed = self.offsets.commit(replicated_end);
         let progress = Progress {
             leadership: leader.leading_since(),
             high_watermark: self.high_watermark(),
-            settled_end,
+            released_end,
         };
         drop(leader);
 
@@ -133,10 +117,10 @@ impl Partition {
         fetch: &FollowerFetch,
         lag_max: Duration,
     ) -> Option<IsrProposal> {
-        let (was_idle, has_awaited_change, proposal) = {
+        let (was_idle, has_other_start, proposal) = {
             let mut leader = self.role.leader_mut()?;
             let was_idle = leader.idle_in(fetch.follower).is_some();
-            let has_awaited_change = leader.on_follower_fetch(
+            let has_other_start = leader.on_follower_fetch(
                 fetch,
                 self.reader().log_end_offset(),
                 Instant::now(),
@@ -145,7 +129,7 @@ impl Partition {
 
             // Under the same lock as the high watermark: see the rule.
             let proposal = leader.propose_expansion(fetch.follower, self.high_watermark());
-            (was_idle, has_awaited_change, proposal)
+            (was_idle, has_other_start, proposal)
         };
 
         self.advance_high_watermark();
@@ -155,8 +139,8 @@ impl Partition {
             self.mark();
         }
 
-        if has_awaited_change {
-            // DeleteRecords waits for the start, and a coordinator for the flush.
+        if has_other_start {
+            // DeleteRecords waits for it.
             self.wake_watchers();
         }
 

@@ -26,8 +26,6 @@ pub struct FollowerFetch {
     pub offset: Offset,
     /// The first offset of the follower's log, if the request contains it.
     pub log_start_offset: Option<Offset>,
-    /// The first record that a coordinator wants on disk, and that the follower has not flushed yet.
-    pub unflushed_offset: Option<Offset>,
     /// Whether this registration is active according to the metadata: neither fenced nor shutting down.
     pub is_eligible: bool,
 }
@@ -43,7 +41,6 @@ impl FollowerFetch {
             broker_epoch: None,
             offset,
             log_start_offset: None,
-            unflushed_offset: None,
             is_eligible: false,
         }
     }
@@ -85,15 +82,6 @@ pub(crate) struct IdleFollower {
     pub(crate) last_fetch: LastFetch,
 }
 
-/// A flush that a coordinator has asked for, and that a follower has not finished.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct PendingFlush {
-    /// The first record that is not on the follower's disk.
-    offset: Offset,
-    /// When the follower first reported this offset.
-    since: Instant,
-}
-
 /// The state of a follower, as far as the leader has learned it in this epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Follower {
@@ -102,9 +90,6 @@ struct Follower {
     end: Option<Offset>,
     /// The first offset of the follower's log.
     log_start: Option<Offset>,
-    /// The flush that the follower has not finished. It is boxed, because it is rare and each partition would pay for
-    /// it with memory.
-    pending_flush: Option<Box<PendingFlush>>,
     broker_epoch: Option<BrokerEpoch>,
     /// The last time at which the follower had all records that the leader had then.
     caught_up_at: Option<Instant>,
@@ -126,7 +111,6 @@ impl Follower {
             id,
             end: None,
             log_start: None,
-            pending_flush: None,
             broker_epoch: None,
             caught_up_at,
             last_fetch: None,
@@ -157,19 +141,8 @@ impl Follower {
 
     fn is_caught_up(&self, leader_end: Offset, now: Instant, lag_max: Duration) -> bool {
         let is_recent = |at: Instant| now.duration_since(at) <= lag_max;
-        let has_records = self.end.is_some_and(|end| end >= leader_end)
-            || self.last_caught_up_at().is_some_and(is_recent);
-
-        // Otherwise a disk that finishes no sync would keep a coordinator's replies waiting for good.
-        has_records
-            && self
-                .pending_flush
-                .as_ref()
-                .is_none_or(|flush| is_recent(flush.since))
-    }
-
-    fn unflushed_offset(&self) -> Option<Offset> {
-        self.pending_flush.as_ref().map(|flush| flush.offset)
+        self.end.is_some_and(|end| end >= leader_end)
+            || self.last_caught_up_at().is_some_and(is_recent)
     }
 }
 
@@ -431,9 +404,8 @@ impl LeaderState {
     }
 
     /// Updates the state of a follower from its fetch. `log_end_offset` is the end of the leader's log. Returns whether
-    /// its log start or its pending flush has changed. Ignores fetches of an earlier registration, because that process
-    /// has ended and may have lost records, and those of another leader epoch: the same offsets may belong to other
-    /// records.
+    /// its log start has changed. Ignores fetches of an earlier registration, because that process has ended and may
+    /// have lost records, and those of another leader epoch: the same offsets may belong to other records.
     pub fn on_follower_fetch(
         &mut self,
         fetch: &FollowerFetch,
@@ -470,13 +442,6 @@ impl LeaderState {
         follower.last_fetch = Some((now, log_end_offset));
         follower.end = Some(fetch.offset);
 
-        let has_other_flush = follower.unflushed_offset() != fetch.unflushed_offset;
-        if has_other_flush {
-            follower.pending_flush = fetch
-                .unflushed_offset
-                .map(|offset| Box::new(PendingFlush { offset, since: now }));
-        }
-
         if !is_in_isr {
             follower.catching_up_at = Some(now);
         }
@@ -484,10 +449,9 @@ impl LeaderState {
         follower.is_joining =
             !is_in_isr && fetch.is_eligible && follower.is_caught_up(log_end_offset, now, lag_max);
 
-        let has_other_start = fetch
+        fetch
             .log_start_offset
-            .is_some_and(|start| follower.log_start.replace(start) != Some(start));
-        has_other_start || has_other_flush
+            .is_some_and(|start| follower.log_start.replace(start) != Some(start))
     }
 
     /// Counts every further request of a session as a fetch of its follower. Refuses, and returns false, unless the
@@ -523,8 +487,7 @@ impl LeaderState {
         self.follower(follower)?.idle_in.as_ref()
     }
 
-    /// Proposes to add a follower to the ISR if it has all committed records, also on disk where a coordinator wants
-    /// that, and was eligible at its last fetch.
+    /// Proposes to add a follower to the ISR if it has all committed records, and was eligible at its last fetch.
     pub fn propose_expansion(
         &mut self,
         follower: BrokerId,
@@ -534,11 +497,7 @@ impl LeaderState {
         let has_everything = known
             .end
             .is_some_and(|end| end >= high_watermark && end >= self.epoch_start);
-        if !known.is_joining
-            || !has_everything
-            || known.pending_flush.is_some()
-            || self.proposed.is_some()
-        {
+        if !known.is_joining || !has_everything || self.proposed.is_some() {
             return None;
         }
 
@@ -684,16 +643,6 @@ impl LeaderState {
             .try_fold(log_end_offset, |lowest, end| Some(lowest.min(end?)))
     }
 
-    /// The first record that a coordinator wants on disk, and that a follower which may be in the ISR has not flushed.
-    #[must_use]
-    pub fn unflushed_offset(&self) -> Option<Offset> {
-        let counting = self
-            .followers
-            .iter()
-            .filter(|follower| self.may_be_in_isr(follower.id));
-        counting.filter_map(Follower::unflushed_offset).min()
-    }
-
     fn may_be_in_isr(&self, id: BrokerId) -> bool {
         let is_proposed =
             |proposed: &IsrProposal| proposed.isr.iter().any(|(member, _)| *member == id);
@@ -742,7 +691,6 @@ mod tests {
                 broker_epoch: Some(BrokerEpoch(1)),
                 offset: Offset(offset),
                 log_start_offset: None,
-                unflushed_offset: None,
                 is_eligible: true,
             });
         }
@@ -816,43 +764,6 @@ mod tests {
         assert_eq!(leader.high_watermark(), Some(7));
     }
 
-    fn flushing(follower: i32, offset: i64, unflushed: i64) -> FollowerFetch {
-        FollowerFetch {
-            unflushed_offset: Some(Offset(unflushed)),
-            broker_epoch: Some(BrokerEpoch(1)),
-            is_eligible: true,
-            ..FollowerFetch::new(BrokerId(follower), None, Offset(offset))
-        }
-    }
-
-    #[test]
-    fn pending_flush_holds_back_no_record_until_the_follower_leaves_the_isr_for_it() {
-        let mut leader = Leader::new(&[1, 2], &[1, 2], 1);
-        leader.fetch_as(flushing(2, 10, 4));
-        assert_eq!(leader.high_watermark(), Some(10));
-        assert_eq!(leader.state.unflushed_offset(), Some(Offset(4)));
-
-        leader.wait(30);
-        leader.fetch_as(flushing(2, 10, 4));
-        assert_eq!(leader.shrink(), None);
-
-        leader.wait(1);
-        assert_eq!(leader.shrink(), Some(vec![1]));
-
-        leader.committed(1, &[1]);
-        assert_eq!(leader.state.unflushed_offset(), None);
-    }
-
-    #[test]
-    fn follower_joins_the_isr_once_its_flush_has_ended() {
-        let mut leader = Leader::new(&[1, 2], &[1], 1);
-        leader.fetch_as(flushing(2, 10, 4));
-        assert_eq!(leader.expand(2, 10), None);
-
-        leader.fetch(2, 10);
-        assert_eq!(leader.expand(2, 10), Some(vec![1, 2]));
-    }
-
     #[test]
     fn leader_reports_once_that_it_has_recovered() {
         let mut leader = Leader::new(&[1], &[1], 1);
@@ -883,7 +794,6 @@ mod tests {
             broker_epoch: Some(BrokerEpoch(0)),
             offset: Offset(9),
             log_start_offset: None,
-            unflushed_offset: None,
             is_eligible: true,
         };
 
@@ -1038,7 +948,6 @@ mod tests {
             broker_epoch: None,
             offset: Offset(9),
             log_start_offset: Some(Offset(start)),
-            unflushed_offset: None,
             is_eligible: true,
         };
 

@@ -27,8 +27,6 @@ pub(super) struct FetchPlan {
     pub(super) next_urgent: Option<Instant>,
     /// Partitions whose records have to reach the disk first.
     pub(super) flushing: Vec<AwaitedFlush>,
-    /// Whether a partition that is fetched reports a flush that has not ended.
-    pub(super) reports_flush: bool,
     /// Partitions whose disk has no room for records.
     pub(super) without_room: Vec<Arc<Partition>>,
 }
@@ -147,11 +145,7 @@ impl Planner {
 
             fetched.insert(*key, Arc::clone(partition));
 
-            let is_flushing = position.unflushed_offset.is_some();
-            plan.reports_flush |= is_flushing;
-
             let is_busy = has_changed
-                || is_flushing
                 || lacks_space
                 || partition.lags()
                 || position.destination != Destination::Log;
