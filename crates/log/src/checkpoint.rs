@@ -19,7 +19,7 @@ pub(crate) fn read(disk: &dyn Disk, path: &Path, consequence: &str) -> io::Resul
         other => other?,
     };
     if bytes.is_empty() {
-        tracing::warn!(path = %path.display(), consequence, "a checkpoint file is empty: Apache Kafka had nothing to write yet, or the power was cut");
+        tracing::warn!(path = %path.display(), consequence, "a checkpoint file is empty: the power was cut, or Apache Kafka had nothing to write yet");
         return Ok(Vec::new());
     }
 

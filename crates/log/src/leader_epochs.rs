@@ -1,8 +1,8 @@
 //! The start offset of each leader epoch (KIP-101), stored in `leader-epoch-checkpoint`.
 //!
 //! The file is replaced without a sync, and synced by the next flush of the log or checkpoint of the journal. After a
-//! crash it therefore covers at least the records below the recovery point. The epochs of recovered records are taken
-//! from the batches.
+//! crash it therefore covers at least the records below the recovery point, unless a power cut has left it empty. The
+//! missing epochs are taken from the batches.
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};

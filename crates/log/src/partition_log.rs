@@ -726,14 +726,12 @@ impl PartitionLog {
             write_start(&self.folder, end)?;
         }
 
+        // The newest records go first, so that a crash in between leaves a shorter log, not one with a gap.
         if let Some(writer) = writer {
-            // Newest first, so that a crash in between leaves a shorter log, not one with a gap.
             writer.set_aside(&self.folder, Some((&active, end)), gone.iter().rev())?;
         }
 
-        active.truncate_to(end)?;
-
-        for segment in &gone {
+        for segment in gone.iter().rev() {
             // The snapshot at the new end stays: if the log was compacted up to there, its batches do not show the
             // state.
             for suffix in COMPACTED_SUFFIXES {
@@ -741,6 +739,11 @@ impl PartitionLog {
                     .remove_if_there(&self.folder.file(segment.base_offset(), suffix))?;
             }
         }
+
+        if !gone.is_empty() {
+            self.folder.sync()?;
+        }
+        active.truncate_to(end)?;
 
         for snapshot in self.folder.offsets_of("snapshot")? {
             if snapshot > end {

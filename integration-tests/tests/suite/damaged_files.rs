@@ -34,7 +34,8 @@ pub(crate) fn trials(_suite: &Arc<Suite>) -> Vec<Trial> {
 
 /// A batch is damaged while the node is down after a crash.
 fn keeps_what_follows_damage() -> Result<()> {
-    let mut broker = Broker::start(BrokerOptions::default())?;
+    // A replay of the journal would mend the batch.
+    let mut broker = Broker::start(BrokerOptions::with(&["log.fsync.enable=false"]))?;
     let observer = Observer::new(&broker.bootstrap())?;
     observer.create_topic(TOPIC, 1, &[])?;
 

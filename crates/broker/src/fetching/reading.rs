@@ -19,6 +19,7 @@ use dohle_replication::{
 use tokio::time::{Instant, sleep_until};
 
 use crate::fetching::sessions::{FetchContext, FetchTarget, FetchTopicKey, ReadSummary};
+use crate::fetching::sole_replicas::announce_syncing_records;
 use crate::fetching::watch::PartitionWatch;
 
 /// The limits of a whole request.
@@ -295,6 +296,22 @@ impl FetchOperation {
 
             self.partitions.push(partition);
             self.snapshots.push(None);
+        }
+    }
+
+    /// Applies [`announce_syncing_records`] to the results of a consumer. The session must have seen them before,
+    /// because an append alone marks no partition.
+    pub(crate) fn announce_syncing_records(&mut self) {
+        if self.limits.follower.is_some() {
+            return;
+        }
+
+        for (partition, result) in self.partitions.iter().zip(&mut self.results) {
+            if let Some(partition) = partition
+                && result.head.error_code == ErrorCode::None.code()
+            {
+                announce_syncing_records(partition, &mut result.head);
+            }
         }
     }
 

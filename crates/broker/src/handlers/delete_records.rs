@@ -91,9 +91,16 @@ pub(crate) async fn handle(
     }
 
     let broker = Arc::clone(context.broker);
-    let syncing = SyncingEnds::of(deletable.iter().map(|(_, partition, _)| partition));
+    let needs_end = deletable.iter().filter(|(_, partition, before)| {
+        before.is_none_or(|before| before > partition.high_watermark())
+    });
+    let syncing = SyncingEnds::of(needs_end.map(|(_, partition, _)| partition));
     Answer::Later(Box::pin(async move {
-        syncing.committed().await;
+        let late = syncing.await_commits(deadline).await;
+        let timed_out = deletable.extract_if(.., |(_, it, _)| late.contains(it.topic_partition()));
+        answers.extend(
+            timed_out.map(|(key, ..)| (key, DeletionResult::refused(ErrorCode::RequestTimedOut))),
+        );
 
         let (keys, asked): (Vec<PartitionKey>, Vec<_>) = deletable
             .into_iter()

@@ -525,6 +525,7 @@ impl PendingResponse {
         );
 
         operation.note_idle();
+        operation.announce_syncing_records();
 
         let targets: Vec<&FetchTarget> = answer.filter(&operation.context.targets).collect();
         let mut results = answer.filter(&operation.results);

@@ -170,7 +170,15 @@ pub(crate) async fn handle(
 
     // Lookups by timestamp may have to read the disk, which must not block a worker.
     Answer::Later(Box::pin(async move {
-        syncing.committed().await;
+        let late = syncing.await_commits(deadline).await;
+        for (_, partition) in topics.iter_mut().flat_map(|(_, partitions)| partitions) {
+            if partition
+                .as_ref()
+                .is_ok_and(|it| late.contains(it.topic_partition()))
+            {
+                *partition = Err(ErrorCode::RequestTimedOut);
+            }
+        }
 
         let first_look = move |requested| (look_up(&requested), requested);
         let mut answers = run_for_topics(

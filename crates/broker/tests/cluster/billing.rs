@@ -1,5 +1,6 @@
 //! Applications in a cluster whose power cuts take unsynced records. They cannot know what is left, so they only check
-//! that they are not locked out: producers commit again, queues deliver again, and no transaction hangs for good.
+//! that they are not locked out: producers commit again, queues deliver again at least after a reset, and no
+//! transaction hangs for good.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -329,6 +330,24 @@ async fn abort_hanging_transactions(site: &Site<'_>, admin: &Admin) {
     }
 }
 
+/// Does what the manual advises if the share coordinator has lost the state of a group.
+pub(crate) async fn reset_queue_without_state(site: &Site<'_>, group: &'static str) {
+    let mut worker = Worker::new(site, group);
+    let has_lost_state = until(async || match worker.work(site).await {
+        Err(ErrorCode::UnknownServerError) => Ok(true),
+        Ok(_) if worker.topic_id.is_some() => Ok(false),
+        other => Err(other),
+    })
+    .await;
+
+    site.count("queues without state", has_lost_state);
+    if has_lost_state {
+        // This succeeds once the sessions of the members have ended.
+        let reset = async |client: &mut Client| client.alter_share_offset(group, JOBS, 0).await;
+        until(async || site.ask(Role::GroupCoordinator(group), reset).await).await;
+    }
+}
+
 /// Writes jobs until a new member of a share group has accepted one of them.
 pub(crate) async fn wait_for_new_job(site: &Site<'_>, group: &'static str) {
     let mut worker = Worker::new(site, group);
@@ -400,6 +419,7 @@ pub(crate) async fn check(site: &Site<'_>) {
     }
 
     for (group, _) in QUEUES {
+        reset_queue_without_state(site, group).await;
         wait_for_new_job(site, group).await;
     }
 }

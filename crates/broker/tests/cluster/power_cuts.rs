@@ -6,7 +6,9 @@ use std::time::Duration;
 use dohle_protocol::ErrorCode;
 use tokio::join;
 
-use crate::billing::{JOBS, end_of, first_job, persist, wait_for_job, wait_for_new_job};
+use crate::billing::{
+    JOBS, end_of, first_job, persist, reset_queue_without_state, wait_for_job, wait_for_new_job,
+};
 use crate::client::Client;
 use crate::finding::Role;
 use crate::site::{Answer, ONE, Partition, Site, THREE, simulate_one, until, wait_for};
@@ -274,6 +276,18 @@ fn batch_that_a_killed_broker_has_not_synced_is_on_disk_before_it_is_acknowledge
                 Some(&value.as_str())
             );
         }
+    });
+}
+
+#[test]
+fn reset_lets_a_queue_go_on_after_the_share_coordinator_has_lost_its_state() {
+    simulate_one(4, ONE, async |site| {
+        site.create_topic(JOBS, 1, &[]).await;
+        wait_for_new_job(site, "printing").await;
+        lose_from(site, SHARE_STATE, 0).await;
+
+        reset_queue_without_state(site, "printing").await;
+        assert_eq!(first_job(site, "printing").await, 0);
     });
 }
 

@@ -2,10 +2,20 @@
 
 use std::time::Duration;
 
-use dohle_protocol::messages::IncrementalAlterConfigsRequest;
+use bytes::Bytes;
+use dohle_protocol::ApiKey;
+use dohle_protocol::compression::Compression;
+use dohle_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use dohle_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
+use dohle_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use dohle_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use dohle_protocol::messages::{
+    FetchRequest, FetchResponse, IncrementalAlterConfigsRequest, ListOffsetsRequest,
+    ListOffsetsResponse, ProduceRequest, ProduceResponse,
+};
+use dohle_protocol::record_batch::BatchBuilder;
 use tokio::time::Instant;
 
 use crate::billing::{JOBS, wait_for_new_job};
@@ -94,6 +104,93 @@ fn commits_wait_for_the_disk_of_each_replica_until_syncs_are_turned_off() {
 }
 
 #[test]
+fn end_of_a_sole_replica_includes_what_it_has_acknowledged_before_its_sync() {
+    let layout = Layout {
+        properties: "log.dir.stall.timeout.ms=600000\n",
+        ..THREE
+    };
+    simulate_one(26, layout, async |site| {
+        site.create_topic(JOBS, 1, &[]).await;
+        site.place((JOBS, 0), &[3]).await;
+        site.write((JOBS, 0), &["first"]).await;
+        slow_down(site, 3, Duration::from_secs(3));
+
+        let ask = async |client: &mut Client| {
+            let topic = TopicProduceData {
+                name: JOBS.to_owned(),
+                partition_data: vec![PartitionProduceData {
+                    index: 0,
+                    records: Some(batch_of("second")),
+                }],
+                ..Default::default()
+            };
+            let produce = ProduceRequest {
+                acks: 1,
+                topic_data: vec![topic],
+                ..Default::default()
+            };
+            let _: ProduceResponse = client.call(ApiKey::Produce, 9, &produce).await?;
+
+            let fetched: FetchResponse = client.call(ApiKey::Fetch, 12, &fetch_from(1)).await?;
+            let fetched = &fetched.responses[0].partitions[0];
+            assert_eq!((fetched.high_watermark, fetched.last_stable_offset), (2, 2));
+            assert!(fetched.records.as_ref().is_none_or(|it| it.is_empty()));
+
+            let listed: ListOffsetsResponse =
+                client.call(ApiKey::ListOffsets, 7, &latest()).await?;
+            std::io::Result::Ok(Ok(listed.topics[0].partitions[0].offset))
+        };
+
+        let leader = Role::Leader(JOBS, 0);
+        assert_eq!(
+            site.ask_within(leader, Duration::from_secs(20), ask).await,
+            Ok(2)
+        );
+    });
+}
+
+fn batch_of(value: &str) -> Bytes {
+    let mut builder = BatchBuilder::new(Compression::None);
+    builder.record(1, None, Some(value.as_bytes()), &[]);
+    builder.build()
+}
+
+fn fetch_from(fetch_offset: i64) -> FetchRequest {
+    let partition = FetchPartition {
+        fetch_offset,
+        partition_max_bytes: 1000,
+        ..Default::default()
+    };
+    let topic = FetchTopic {
+        topic: JOBS.to_owned(),
+        partitions: vec![partition],
+        ..Default::default()
+    };
+
+    FetchRequest {
+        topics: vec![topic],
+        ..Default::default()
+    }
+}
+
+fn latest() -> ListOffsetsRequest {
+    let partition = ListOffsetsPartition {
+        timestamp: -1,
+        ..Default::default()
+    };
+    let topic = ListOffsetsTopic {
+        name: JOBS.to_owned(),
+        partitions: vec![partition],
+    };
+
+    ListOffsetsRequest {
+        replica_id: -1,
+        topics: vec![topic],
+        ..Default::default()
+    }
+}
+
+#[test]
 fn leader_whose_syncs_hang_gives_up_although_its_appends_go_on() {
     simulate_one(24, THREE, async |site| {
         site.create_topic(JOBS, 1, &[]).await;
@@ -159,7 +256,7 @@ fn follower_whose_sync_does_not_end_leaves_the_isr_so_that_a_queue_can_start() {
 
 #[test]
 fn member_of_a_new_queue_gets_no_job_before_its_group_is_on_all_disks() {
-    const SYNC: Duration = Duration::from_secs(20);
+    const SYNC: Duration = Duration::from_secs(3);
 
     simulate_one(23, PATIENT, async |site| {
         prepare(site).await;

@@ -54,6 +54,35 @@ proptest! {
 }
 
 #[test]
+fn crash_during_a_truncation_across_segments_leaves_no_gap() {
+    for changes in 0.. {
+        let disk = disk(changes);
+        let mut log = open(&disk);
+        for tag in 0..12 {
+            append(&mut log, &Sent::plain(1, 1000), tag).unwrap();
+        }
+        flush(&mut log);
+
+        let before = all_records(&log);
+        disk.fail_after(Some(changes));
+        let is_complete = log.truncate_to(Offset(1)).is_ok();
+        disk.fail_after(None);
+
+        let log = PartitionLog::open(OpenOptions {
+            recovery_point: Offset(12),
+            ..options(&disk, config())
+        });
+        let after = all_records(&log.unwrap());
+        assert!(before.starts_with(&after), "after {changes} changes");
+
+        if is_complete {
+            assert_eq!(after.len(), 1);
+            break;
+        }
+    }
+}
+
+#[test]
 fn epochs_are_truncated_with_the_log() {
     let disk = disk(1);
     let mut log = open(&disk);
