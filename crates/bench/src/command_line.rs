@@ -48,8 +48,8 @@ pub(crate) struct RunOptions {
     /// Path of the broker's binary.
     #[arg(long, value_name = "FILE")]
     pub(crate) dohle: PathBuf,
-    /// Run the short form: seven rows with three rounds each, for Dohle and the floor server only. Fails if a ratio to
-    /// the floor exceeds its limit eight times in a row.
+    /// Run the short form: seven rows with three rounds each, for Dohle and the floor server only, both without syncs.
+    /// Fails if a ratio to the floor exceeds its limit eight times in a row.
     #[arg(long)]
     pub(crate) quick: bool,
     /// Skip Apache Kafka and show its recorded ratios to the floor instead.

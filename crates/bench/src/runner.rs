@@ -244,11 +244,16 @@ fn kafka(options: &RunOptions, cases: &[Box<dyn Case>]) -> Result<Option<Kafka>>
 
 /// Creates the launchers of the servers to measure, in the order of a round.
 fn launchers(options: &RunOptions, kafka: Option<&Kafka>) -> Result<Vec<Box<dyn Launcher>>> {
-    let dohle = Dohle::new(std::path::absolute(&options.dohle)?)?;
+    let mut dohle = Dohle::new(std::path::absolute(&options.dohle)?)?;
+    if options.quick {
+        // The limits are ratios to the floor server, which does not sync.
+        dohle = dohle.without_syncs();
+    }
+
     let mut launchers: Vec<Box<dyn Launcher>> = vec![Box::new(Floor), Box::new(dohle.clone())];
 
     if options.with_unsynced {
-        launchers.push(Box::new(dohle.unsynced()));
+        launchers.push(Box::new(dohle.unsynced_peer()));
     }
 
     if let Some(kafka) = kafka

@@ -41,13 +41,20 @@ impl Dohle {
         })
     }
 
+    /// The same server with `log.fsync.enable=false`.
+    pub(crate) fn without_syncs(self) -> Self {
+        Self {
+            setting: "log.fsync.enable=false",
+            ..self
+        }
+    }
+
     /// The same build as a peer that does not sync.
-    pub(crate) fn unsynced(self) -> Self {
+    pub(crate) fn unsynced_peer(self) -> Self {
         Self {
             name: "unsynced".to_owned(),
             role: Role::Peer,
-            setting: "log.fsync.enable=false",
-            ..self
+            ..self.without_syncs()
         }
     }
 
