@@ -312,7 +312,7 @@ fn other_partition(fixture: &Fixture) -> Arc<Partition> {
             .partition_path(&topic_partition),
         topic_partition: topic_partition.clone(),
         topic_id,
-        config: Arc::new(config()),
+        config: Arc::new(unsynced()),
         recovery_point: Offset(0),
         log_start_offset: Offset(0),
         cleaned_end: Offset(0),
@@ -328,7 +328,7 @@ fn other_partition(fixture: &Fixture) -> Arc<Partition> {
     let traffic = Arc::new(TopicTraffic::new(topic_id));
     let opened = OpenedLog {
         topic_partition,
-        config: Arc::new(config()),
+        config: Arc::new(unsynced()),
         log: log.unwrap(),
         high_watermark: Offset(0),
         directory: &fixture.directory,

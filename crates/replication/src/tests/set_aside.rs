@@ -374,7 +374,7 @@ async fn broker_learns_of_a_rebuild_at_its_start_or_later() {
         }
 
         let partition = manager.partitions().remove(0);
-        append(&partition, "expired", RequiredAcks::Leader)
+        append(&partition, "expired", RequiredAcks::All)
             .await
             .unwrap();
         partition.apply_retention();
