@@ -268,7 +268,10 @@ impl Partition {
     /// other replica.
     #[must_use]
     pub fn awaits_only_its_disk(&self) -> bool {
-        self.is_sole_replica.load(Ordering::Relaxed) && self.awaits_flush()
+        // The high watermark follows the durable end a moment later. A mirror may hold it for other reasons.
+        self.is_sole_replica.load(Ordering::Relaxed)
+            && self.high_watermark() < self.reader().log_end_offset()
+            && self.mirror_epoch().is_none()
     }
 }
 
