@@ -227,7 +227,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: kafka, group: workers, cause: missing }
             exp_annotations:
-              summary: "The dead-letter topic of workers would lose letters: missing"
+              summary: "The dead-letter topic of workers cannot take its letters: missing"
 
   - name: DeadLettersGivenUp
     interval: 1m

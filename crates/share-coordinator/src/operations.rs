@@ -104,6 +104,15 @@ impl StateSummary {
         delivery_complete_count: UNINITIALIZED_DELIVERY_COMPLETE_COUNT,
         offsets_epoch: None,
     };
+
+    /// Whether the start offset is that of the group's first fetch, and no record was finished or released since.
+    /// Apache Kafka stores no start offset then. Its version 4.1 stores no count either, but neither an epoch.
+    #[must_use]
+    pub fn is_untouched(&self) -> bool {
+        self.start_offset != UNINITIALIZED_START_OFFSET
+            && self.delivery_complete_count == UNINITIALIZED_DELIVERY_COMPLETE_COUNT
+            && self.offsets_epoch.is_some()
+    }
 }
 
 /// Why an operation on a share partition has failed.

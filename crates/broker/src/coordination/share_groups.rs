@@ -88,12 +88,17 @@ impl SharePersister for ShareGroupStates {
         (topic_id, partition): Partition,
     ) -> Result<(i64, i32), GroupError> {
         let key = SharePartitionKey::new(Arc::clone(group_id), topic_id, partition);
-        self.0
-            .share_state
-            .read_summary(&key)
-            .await
-            .map(|it| (it.start_offset, it.delivery_complete_count))
-            .map_err(group_error)
+        let summary = self.0.share_state.read_summary(&key).await;
+        let summary = summary.map_err(group_error)?;
+
+        // A worker that has only waited at a mirror must not keep the source's offsets out.
+        let start_offset = if summary.is_untouched() {
+            UNINITIALIZED_START_OFFSET
+        } else {
+            summary.start_offset
+        };
+
+        Ok((start_offset, summary.delivery_complete_count))
     }
 
     async fn leader_epochs(
@@ -290,8 +295,8 @@ async fn describe_partitions(
 
 /// Whether it is known how many records a group has finished.
 fn has_lag(summary: &StateSummary) -> bool {
-    summary.start_offset != UNINITIALIZED_START_OFFSET
-        && summary.delivery_complete_count != UNINITIALIZED_DELIVERY_COMPLETE_COUNT
+    let is_counted = summary.delivery_complete_count != UNINITIALIZED_DELIVERY_COMPLETE_COUNT;
+    summary.start_offset != UNINITIALIZED_START_OFFSET && (is_counted || summary.is_untouched())
 }
 
 /// The lag counts the records from the start offset on that are neither acknowledged nor archived. Unlike Kafka, this
@@ -325,10 +330,12 @@ fn describe_partition(
 
     match end_offset {
         _ if !has_lag(&summary) => described,
+        // As in Kafka, a group for which no record has arrived has no offset.
+        Ok(end) if summary.is_untouched() && end <= start_offset => without_offset(index),
         Ok(end) => {
             let lag = end
                 .saturating_sub(start_offset)
-                .saturating_sub(delivery_complete_count.into());
+                .saturating_sub(delivery_complete_count.max(0).into());
             DescribedPartition { lag, ..described }
         }
         Err(error_code) => failed(error_code, NO_END_OFFSET.to_owned()),

@@ -2,8 +2,8 @@
 //! not process.
 //!
 //! The share partition stores which offsets are being archived, so a letter that waits here is only a range of offsets.
-//! Records are in memory only during an attempt, and few attempts run at a time. A letter is written at least once, or
-//! else counted and logged.
+//! Records are in memory only during an attempt, and few attempts run at a time. A letter is written at least once,
+//! unless its group no longer has a dead-letter queue. That is counted and logged.
 
 mod batch;
 mod destination;
@@ -42,8 +42,6 @@ use crate::records::large_batches::validation_rules;
 const ATTEMPTS_MAX: usize = 16;
 /// How many attempts may be for one partition of a dead-letter topic, so that one that hangs delays no others.
 const ATTEMPTS_PER_TARGET_MAX: usize = 2;
-/// How long the creation of a topic is retried for lack of brokers. They may be starting, or the default may be wrong.
-const BROKERS_WAIT_MAX: Duration = Duration::from_mins(2);
 /// The size of a batch of several letters, and of one read of their records, unless the topic's limit is lower.
 const BATCH_BYTES_MAX: usize = 1024 * 1024;
 /// How much is read for each record to copy. A read always returns at least one batch.
@@ -51,7 +49,7 @@ const READ_BYTES_PER_RECORD: usize = 1024;
 /// How long a read or a commit may take. It is longer than a broker's session, so that a dead follower causes no
 /// duplicates.
 const STEP_TIMEOUT: Duration = Duration::from_secs(15);
-/// The delay after the first transient error. It doubles with each further one.
+/// The delay after the first error. It doubles with each further one.
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 /// The longest delay. A write that reaches it logs a warning.
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
@@ -106,37 +104,20 @@ pub(crate) struct DeadLetterCounts {
 /// Why an attempt has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum WriteError {
-    /// A later attempt may succeed without any change of a setting.
+    /// A later attempt may succeed, if need be after an operator has corrected a setting.
     Transient(String),
-    /// The letters are given up.
-    Permanent(String),
+    /// The group no longer has a dead-letter queue, so the letters are given up.
+    Unwanted,
 }
 
 impl WriteError {
     /// The result for an error code of Produce or CreateTopics.
     fn check(code: i16, message: Option<&str>) -> Result<(), Self> {
         let error = ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);
-        let reason = || {
-            message.map_or_else(
-                || error.to_string(),
-                |message| format!("{error}: {message}"),
-            )
-        };
-
-        match error {
-            ErrorCode::None => Ok(()),
-            ErrorCode::KafkaStorageError
-            | ErrorCode::LeaderNotAvailable
-            | ErrorCode::NotController
-            | ErrorCode::NotEnoughReplicas
-            | ErrorCode::NotEnoughReplicasAfterAppend
-            | ErrorCode::NotLeaderOrFollower
-            | ErrorCode::RequestTimedOut
-            | ErrorCode::ThrottlingQuotaExceeded
-            | ErrorCode::TopicAlreadyExists
-            | ErrorCode::UnknownTopicId
-            | ErrorCode::UnknownTopicOrPartition => Err(Self::Transient(reason())),
-            _ => Err(Self::Permanent(reason())),
+        match (error, message) {
+            (ErrorCode::None, _) => Ok(()),
+            (_, Some(message)) => Err(Self::Transient(format!("{error}: {message}"))),
+            (_, None) => Err(Self::Transient(error.to_string())),
         }
     }
 }
@@ -203,11 +184,10 @@ impl DeadLetterQueue {
         self.counts.lock().clone()
     }
 
-    /// Returns once each letter is committed or given up. Transient errors are retried without a limit, each time with
-    /// the group's current settings. The future may be dropped at any time.
+    /// Returns once each letter is committed or given up. Errors are retried without a limit, each time with the
+    /// group's current settings. The future may be dropped at any time.
     pub(crate) async fn write(&self, mut letters: DeadLetters) -> Result<(), LeadershipEnded> {
         let leadership = letters.source.leading_since().ok_or(LeadershipEnded)?;
-        let started = Instant::now();
         let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
 
         while let Some(last_offset) = letters.ranges.last().map(|range| range.last_offset) {
@@ -216,7 +196,7 @@ impl DeadLetterQueue {
             }
 
             let (last_offset, omitted, result) = self
-                .attempt(&letters, started)
+                .attempt(&letters)
                 .await
                 .unwrap_or_else(|error| (last_offset, 0, Err(error)));
 
@@ -241,14 +221,14 @@ impl DeadLetterQueue {
                 .map(|range| range.last_offset.0.abs_diff(range.first_offset.0) + 1);
             let count = counts.sum::<u64>() - omitted;
 
-            if let Err(WriteError::Permanent(reason)) = result {
+            if result == Err(WriteError::Unwanted) {
                 let group = &letters.group_id;
                 let source = letters.source.topic_partition();
                 let offsets: Vec<_> = finished
                     .iter()
                     .map(|range| range.first_offset.0..=range.last_offset.0)
                     .collect();
-                tracing::error!(%group, %source, ?offsets, reason, "gave up writing dead letters");
+                tracing::warn!(%group, %source, ?offsets, "gave up writing dead letters, because their group no longer has a dead-letter queue");
                 self.count(group, |counts| counts.given_up += count);
             } else {
                 self.count(&letters.group_id, |counts| counts.written += count);
@@ -279,12 +259,10 @@ impl DeadLetterQueue {
     }
 
     /// Sends one batch with as many of the letters as fit. Returns the last offset that it covers, how many offsets
-    /// needed no letter, and its result. An error of the whole attempt concerns all letters. `started` is the time of
-    /// the first attempt.
+    /// needed no letter, and its result. An error of the whole attempt concerns all letters.
     async fn attempt(
         &self,
         letters: &DeadLetters,
-        started: Instant,
     ) -> Result<(Offset, u64, Result<(), WriteError>), WriteError> {
         let found = destination::find(
             &self.image(),
@@ -296,7 +274,7 @@ impl DeadLetterQueue {
         let target = match found? {
             Destination::Existing(target) => target,
             Destination::Missing(topic) => {
-                self.create_topic(&topic, started).await?;
+                self.create_topic(&topic).await?;
                 return Err(WriteError::Transient(format!(
                     "this broker does not know the new topic {topic} yet"
                 )));
@@ -382,7 +360,7 @@ impl DeadLetterQueue {
         Ok(self.options.offload.run(copy).await)
     }
 
-    async fn create_topic(&self, topic: &TopicName, started: Instant) -> Result<(), WriteError> {
+    async fn create_topic(&self, topic: &TopicName) -> Result<(), WriteError> {
         let topics = vec![destination::creatable(topic)];
         let request = CreateTopicsRequest {
             topics,
@@ -394,14 +372,6 @@ impl DeadLetterQueue {
         let response = response.map_err(|error| WriteError::Transient(error.to_string()))?;
 
         for result in response.topics {
-            if result.error_code == ErrorCode::InvalidReplicationFactor.code()
-                && started.elapsed() < BROKERS_WAIT_MAX
-            {
-                return Err(WriteError::Transient(
-                    result.error_message.unwrap_or_default(),
-                ));
-            }
-
             WriteError::check(result.error_code, result.error_message.as_deref())?;
             tracing::info!(%topic, "created a dead-letter topic");
         }
@@ -514,7 +484,7 @@ impl DeadLetterQueue {
         match first_topic.and_then(|topic| topic.partition_responses.first()) {
             Some(result) if result.error_code == ErrorCode::TopicAuthorizationFailed.code() => {
                 let Target { leader, topic, .. } = target;
-                Err(WriteError::Permanent(format!(
+                Err(WriteError::Transient(format!(
                     "{}: broker {leader} does not allow this broker's principal to Write to the topic {topic}",
                     ErrorCode::TopicAuthorizationFailed
                 )))

@@ -30,7 +30,7 @@ impl Turns {
             let mut found = Vec::new();
             for (group_id, group) in &*groups {
                 for (id, share) in &group.partitions {
-                    if let Some(place) = share.prepare_unloading() {
+                    if let Some(place) = share.unloading_rank() {
                         found.push((place, group_id, *id));
                     }
                 }

@@ -280,6 +280,33 @@ fn new_group_starts_at_the_end_and_a_record_wakes_its_waiting_fetch() {
 }
 
 #[test]
+fn jobs_that_arrive_after_the_first_fetch_outlast_the_worker_and_the_node() {
+    for is_restarted in [false, true] {
+        simulate(3, move |mut world| async move {
+            let (mut node, mut client) = start(&mut world, &[TWO_DELIVERIES]).await;
+            produce(&mut client, 0..3).await;
+
+            let mut worker = Worker::join(&world, "one").await;
+            assert_eq!(worker.fetch().await, []);
+            assert_eq!(lag(&mut client).await, -1, "as in Kafka");
+            worker.leave().await;
+
+            produce(&mut client, 3..5).await;
+            assert_eq!(lag(&mut client).await, 2);
+
+            if is_restarted {
+                node.shutdown().await;
+                node = world.start().await;
+            }
+
+            let mut successor = Worker::join(&world, "two").await;
+            assert_eq!(successor.fetch().await, [(3, 1), (4, 1)]);
+            node.shutdown().await;
+        });
+    }
+}
+
+#[test]
 fn released_record_comes_again_until_its_delivery_limit() {
     simulate(4, |mut world| async move {
         let (_node, mut client) = start(&mut world, &[EARLIEST]).await;
@@ -785,25 +812,32 @@ fn every_way_to_exhaust_the_deliveries_leaves_a_dead_letter_in_a_created_topic()
 }
 
 #[test]
-fn topic_that_takes_no_dead_letters_does_not_block_the_queue() {
+fn rejected_record_waits_until_its_dead_letter_topic_is_right() {
     simulate(15, |mut world| async move {
         let (_node, mut client) = start(&mut world, &[EARLIEST, WITH_DEAD_LETTERS]).await;
-        client.create_topic(DEAD_LETTERS, 1, &[]).await.unwrap();
         produce(&mut client, 0..1).await;
 
         let mut worker = Worker::join(&world, "one").await;
         assert_eq!(worker.fetch().await, [(0, 1)]);
         assert_eq!(worker.acknowledge(&[(0, REJECT)]).await, Ok(()));
-        assert_eq!(worker.fetch().await, []);
+        assert_eq!(worker.fetch_within(10_000).await, []);
+        assert_eq!(lag(&mut client).await, 1, "the topic is missing");
+
+        let wrong = [("cleanup.policy", "compact"), ("max.message.bytes", "100")];
+        client.create_topic(DEAD_LETTERS, 1, &wrong).await.unwrap();
+
+        for (name, value) in [
+            ("errors.deadletterqueue.group.enable", "true"),
+            ("max.message.bytes", "1000"),
+            ("cleanup.policy", "delete"),
+        ] {
+            assert_eq!(worker.fetch_within(10_000).await, []);
+            assert_eq!(lag(&mut client).await, 1, "before {name}={value}");
+            dead_letter_topics::set(&mut client, name, value).await;
+        }
+
+        assert_eq!(worker.fetch_within(10_000).await, []);
+        assert_eq!(dead_letters(&mut client, 1).await.len(), 1);
         assert_eq!(lag(&mut client).await, 0);
-        assert_eq!(
-            client
-                .records(DEAD_LETTERS, 0)
-                .await
-                .unwrap()
-                .unwrap()
-                .len(),
-            0
-        );
     });
 }

@@ -154,7 +154,7 @@ pub enum Finding {
     TransactionsStuck(Vec<OpenTransaction>),
     /// No coordinator will end these transactions.
     TransactionsHanging(Vec<PartitionTransaction>),
-    /// The dead-letter topic of a share group would lose letters, or the records in them.
+    /// The dead-letter topic of a share group would refuse letters, or lose the records in them.
     WrongDeadLetterTopic {
         /// The id of the group, which may not exist yet.
         group: String,

@@ -22,7 +22,7 @@ pub struct ShareDeliveries {
     pub dead_letters: i64,
     /// The records that could not be written to the dead-letter topic.
     pub dead_letters_given_up: i64,
-    /// Why the dead-letter topic would lose letters, or the records in them.
+    /// Why the dead-letter topic would refuse letters, or lose the records in them.
     pub dead_letter_topic_problem: Option<String>,
     /// The offsets of unfinished records that keep later ones of their partitions from being delivered, with the
     /// causes.

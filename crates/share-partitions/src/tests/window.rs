@@ -465,27 +465,24 @@ fn restored_window_delivers_the_gaps_between_its_batches() {
 }
 
 #[test]
-fn start_offset_of_a_new_group_is_written_with_its_first_delivery() {
-    let mut queue = Queue::new(&[(0, 4)]);
-    queue.window = Window::new(Offset(5));
-    assert_eq!(
-        (queue.fetch("a"), queue.window.begin_write()),
-        (vec![], None)
-    );
+fn start_offset_of_a_new_group_is_written_without_a_count_until_its_first_delivery() {
+    for (batches, delivery_complete_count) in [(&[(0, 4)][..], -1), (&[(0, 4), (5, 9)], 0)] {
+        let mut queue = Queue::new(batches);
+        queue.window = Window::new(Offset(5));
+        queue.window.store_start_offset();
+        queue.fetch("a");
 
-    queue.log.push(batch(5, 9));
-    queue.fetch("a");
-
-    assert_eq!(
-        queue.write(),
-        StateWrite {
-            start_offset: Offset(5),
-            delivery_complete_count: 0,
-            batches: vec![],
-            unchecked: vec![],
-        }
-    );
-    assert_eq!(queue.window.stored_start_offset(), Some(Offset(5)));
+        assert_eq!(
+            queue.write(),
+            StateWrite {
+                start_offset: Offset(5),
+                delivery_complete_count,
+                batches: vec![],
+                unchecked: vec![],
+            }
+        );
+        assert_eq!(queue.window.stored_start_offset(), Some(Offset(5)));
+    }
 }
 
 #[test]
@@ -741,6 +738,7 @@ fn write_has_all_offsets_checked_that_end_without_being_accepted() {
             .collect()
     };
 
+    queue.window.store_start_offset();
     queue.fetch("a");
     assert_eq!(
         queue.window.first_start_write().unwrap().start_offset,

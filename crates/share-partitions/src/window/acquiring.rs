@@ -254,11 +254,6 @@ impl Window {
             .map(|records| records.count().unsigned_abs())
             .sum::<u64>();
 
-        if !acquired.is_empty() {
-            // Otherwise the next leader would apply the reset policy again, and might start after these records.
-            self.store_start_offset();
-        }
-
         acquired
     }
 

@@ -97,7 +97,8 @@ impl StateBatch {
 pub struct StateWrite {
     /// The start offset before the change, as in Kafka. The next write has the one after it.
     pub start_offset: Offset,
-    /// How many offsets from `start_offset` on are acknowledged or archived after the change.
+    /// How many offsets from `start_offset` on are acknowledged or archived after the change. It is -1 in the first
+    /// write of a window that has delivered nothing.
     pub delivery_complete_count: i32,
     /// The offsets that have changed, in ascending order.
     pub batches: Vec<StateBatch>,
@@ -263,7 +264,13 @@ impl Window {
             }
         }
 
-        let delivery_complete_count = i32::try_from(complete).unwrap_or(i32::MAX);
+        let is_untouched = self.stored_start.is_none() && self.end() == self.stored_end;
+        let delivery_complete_count = if is_untouched {
+            -1
+        } else {
+            i32::try_from(complete).unwrap_or(i32::MAX)
+        };
+
         Some(StateWrite {
             start_offset: self.start_offset(),
             delivery_complete_count,

@@ -55,10 +55,19 @@ pub(super) fn check_trouble(nodes: &mut Nodes, port: u16, expressions: &[String]
 
     run("kafka-console-share-consumer --topic jobs --group careless --reject --max-messages 1")?;
     nodes[1].wait_for_log(&[
-        "gave up writing dead letters",
+        "cannot write dead letters yet",
         "careless",
         "dlq.missing does not exist",
     ])?;
+
+    let careless = "kafka-configs --alter --group careless";
+    run(&format!(
+        "{careless} --delete-config errors.deadletterqueue.topic.name"
+    ))?;
+    nodes[1].wait_for_log(&["gave up writing dead letters", "careless"])?;
+    run(&format!(
+        "{careless} --add-config errors.deadletterqueue.topic.name=dlq.missing"
+    ))?;
 
     nodes[3].stop()?;
     run("kafka-console-share-consumer --topic jobs --group workers --reject --max-messages 1")?;

@@ -93,7 +93,7 @@ groups:
         expr: max by (job, group, cause) (dohle_sharegroup_dead_letter_topic_wrong) > 0
         for: 1m
         annotations:
-          summary: "The dead-letter topic of {{ $labels.group }} would lose letters: {{ $labels.cause }}"
+          summary: "The dead-letter topic of {{ $labels.group }} cannot take its letters: {{ $labels.cause }}"
       - alert: DeadLettersGivenUp
         # The second part covers the first letter, with which the series begins.
         expr: >-

@@ -42,13 +42,10 @@ pub(super) fn find(
     let group = ShareGroupConfig::resolve(server, &image.group_overrides(group_id));
     let name = match group.dead_letter_topic {
         Some(name) if features::has_dead_letter_queues(image) => name,
-        _ => {
-            let reason = "the group no longer has a dead-letter queue";
-            return Err(WriteError::Permanent(reason.to_owned()));
-        }
+        _ => return Err(WriteError::Unwanted),
     };
 
-    check(image, server, &name).map_err(|problem| WriteError::Permanent(problem.reason))?;
+    check(image, server, &name).map_err(|problem| WriteError::Transient(problem.reason))?;
 
     let Some(topic) = image.topic(&name) else {
         return Ok(Destination::Missing(name));
@@ -250,10 +247,15 @@ mod tests {
     }
 
     #[test]
-    fn wrong_settings_are_permanent_errors_that_name_the_cause() {
+    fn letters_are_given_up_only_with_the_queue() {
+        for change in [level(1), named("")] {
+            assert_eq!(find_after(&[change], None, 0), Err(WriteError::Unwanted));
+        }
+    }
+
+    #[test]
+    fn wrong_settings_are_transient_errors_that_name_the_cause() {
         for (change, words) in [
-            (level(1), "no longer has a dead-letter queue"),
-            (named(""), "no longer has a dead-letter queue"),
             (named("jobs"), "does not start with dlq."),
             (
                 named("dlq.other"),
@@ -266,7 +268,7 @@ mod tests {
         ] {
             let found = find_after(&[change], None, 0);
             assert!(
-                matches!(&found, Err(WriteError::Permanent(reason)) if reason.contains(words)),
+                matches!(&found, Err(WriteError::Transient(reason)) if reason.contains(words)),
                 "{found:?}"
             );
         }
@@ -281,7 +283,7 @@ mod tests {
         );
         assert!(matches!(
             find_after(&[named("other")], create, 0),
-            Err(WriteError::Permanent(_))
+            Err(WriteError::Transient(_))
         ));
     }
 }

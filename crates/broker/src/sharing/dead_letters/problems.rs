@@ -1,4 +1,4 @@
-//! Finds the dead-letter topics that would lose letters, or the records in them, before the first one is written.
+//! Finds the dead-letter topics that would refuse letters, or lose their records, before the first one is written.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -195,6 +195,8 @@ impl SharePartition {
         state.phase = Phase::Active;
         state.state_epoch = Some(state_epoch);
         state.window = window;
+        // Otherwise the next load would apply the reset policy again, and skip the jobs that have arrived since.
+        state.window.store_start_offset();
         state.damage_changes = self.log.reader().damage_changes();
         state.lease.allow_writes(began);
         state.wants_verification = state.lease.is_awaited();

@@ -1,6 +1,5 @@
 //! Decides whether a share partition can give its room in a limited memory to another one without losing anything.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -12,16 +11,9 @@ const TENURE: Duration = Duration::from_secs(10);
 
 impl SharePartition {
     /// The place of the share partition among those that can be unloaded, if it is one of them. The lowest goes first:
-    /// one that has ended, then one for which no fetch waits, then the oldest. Starts writing the start offset if only
-    /// that is missing.
-    pub(in crate::sharing) fn prepare_unloading(self: &Arc<Self>) -> Option<(bool, bool, Instant)> {
-        let state = &mut *self.state.lock();
-        if self.is_dispensable(state) && state.phase == Phase::Active {
-            // Otherwise the next load would apply the reset policy again, and might skip records.
-            state.window.store_start_offset();
-            self.write_if_due(state);
-        }
-
+    /// one that has ended, then one for which no fetch waits, then the oldest.
+    pub(in crate::sharing) fn unloading_rank(&self) -> Option<(bool, bool, Instant)> {
+        let state = &*self.state.lock();
         self.is_dispensable(state).then_some((
             state.phase == Phase::Active,
             !state.waiters.is_empty(),

@@ -1,4 +1,4 @@
-//! A wrong dead-letter topic is named before a letter is lost.
+//! A wrong dead-letter topic is named before a letter waits for it.
 
 use dohle_broker::{Node, metrics};
 use dohle_protocol::ApiKey;
@@ -41,7 +41,7 @@ async fn expect(node: &Node, client: &mut Client, cause: &str, words: &str) {
     );
 }
 
-async fn set(client: &mut Client, name: &str, value: &str) {
+pub(super) async fn set(client: &mut Client, name: &str, value: &str) {
     assert_eq!(
         client
             .set_config(TOPIC_RESOURCE, DEAD_LETTERS, name, value)
