@@ -220,6 +220,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
             lines: read_lines(),
             taken: 0,
             settled: 0,
+            refused: 0,
         }
         .run(),
     )
@@ -288,6 +289,8 @@ struct Sending {
     taken: usize,
     /// The number of lines that the cluster has acknowledged, or that an error has named.
     settled: usize,
+    /// The number of records that were refused without ending the tool.
+    refused: usize,
 }
 
 impl Sending {
@@ -315,6 +318,15 @@ impl Sending {
 
         if !self.lines.is_empty() {
             warn(&format!("The input after line {} was not sent", self.taken));
+        }
+
+        // Kafka's tool exits with 0, so that a script would take the records for stored.
+        if self.refused > 0 && matches!(ended, Ok(ExitCode::SUCCESS)) {
+            warn(&format!(
+                "{} of {} lines were refused",
+                self.refused, self.taken
+            ));
+            return Ok(ExitCode::FAILURE);
         }
 
         ended
@@ -345,7 +357,7 @@ impl Sending {
                     Ok(()) => is_connected = true,
                     Err(error) if error.code().is_some() => {
                         self.settled += 1;
-                        self.refused(&[record], error)?;
+                        self.report_refused(&[record], error)?;
                         continue;
                     }
                     // The next record would wait as long.
@@ -428,13 +440,17 @@ impl Sending {
         let mut sent = Ok(());
         for Delivery { records, outcome } in delivered {
             self.settled += records.len();
-            sent = sent.and(outcome.or_else(|error| self.refused(&records, error)));
+            sent = sent.and(outcome.or_else(|error| self.report_refused(&records, error)));
         }
         sent
     }
 
     /// Reports records that the cluster has refused. They end the tool only with `--sync`.
-    fn refused(&self, records: &[ProducerRecord], error: ClientError) -> Result<(), Failure> {
+    fn report_refused(
+        &mut self,
+        records: &[ProducerRecord],
+        error: ClientError,
+    ) -> Result<(), Failure> {
         if self.is_sync {
             return Err(Failure::text(format!(
                 "java.util.concurrent.ExecutionException: {error}"
@@ -444,6 +460,7 @@ impl Sending {
         for record in records {
             report(&self.topic, record, &error);
         }
+        self.refused += records.len();
 
         // The rest of the input would have the same fate.
         if error.code() == Some(ErrorCode::TopicAuthorizationFailed) {

@@ -352,6 +352,8 @@ fn refused_lines() -> Result<()> {
     let is_reported = text.matches("ERROR").count() == 2 && text.contains("value: 1500 bytes");
     ensure!(
         is_reported
+            && ended.status.code() == Some(1)
+            && text.contains("2 of 900 lines were refused")
             && text.contains("larger than 10000, which is the value of the max.request.size"),
         "{text}"
     );
