@@ -379,7 +379,7 @@ impl PartitionLog {
 
             total_bytes -= size_bytes;
 
-            let is_before_start = !is_active && segment.next_offset() <= log_start_offset;
+            let is_before_start = segment.next_offset() <= log_start_offset;
             let is_beyond_size = limits.size_bytes.is_some_and(|max| total_bytes >= max);
             if !is_before_start && !is_beyond_size {
                 // The age of records in a hole is unknown, so their segment expires only with a later one.

@@ -148,6 +148,18 @@ fn compacted_topic_keeps_old_segments() {
 }
 
 #[test]
+fn active_segment_leaves_the_disk_once_all_its_records_are_deleted() {
+    let (_, mut log) = aged(config());
+    append(&mut log, &Sent::plain(3, 70), 0).unwrap();
+
+    for (start, first_segment) in [(362, 360), (363, 363)] {
+        log.raise_log_start_offset(Offset(start)).unwrap();
+        log.delete_old_segments(Offset(363), NOW).unwrap();
+        assert_eq!(log.reader().first_base_offset(), Offset(first_segment));
+    }
+}
+
+#[test]
 fn reader_can_continue_with_a_deleted_file() {
     let (disk, mut log) = aged(TopicConfig {
         retention_ms: 1000,
