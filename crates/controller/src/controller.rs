@@ -278,7 +278,7 @@ impl Controller {
         if !records.is_empty() {
             tracing::warn!(
                 partitions = records.len(),
-                "elected the replicas with the best logs, which may lack records"
+                "elected the replicas with the best logs, which may lack records unless they were in sync and synced their logs"
             );
         }
 

@@ -491,8 +491,8 @@ impl Partition {
             log.update_config(config);
             log.needs_fsync()
         });
-        if needs_fsync == Some(true) {
-            // The setting may be new, so that no append has asked for this.
+        if needs_fsync == Some(true) && !before.fsync_enable {
+            // No append has asked for a sync of these records.
             self.flush_in_background();
         }
 
