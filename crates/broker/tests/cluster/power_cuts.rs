@@ -1,9 +1,12 @@
 //! Single stories of power cuts, and of a zombie that must not be mistaken for one. `generator/power_cuts.rs` has
 //! random ones.
 
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_protocol::ErrorCode;
+use dohle_seams::Disk;
 use tokio::join;
 
 use crate::billing::{
@@ -276,6 +279,31 @@ fn batch_that_a_killed_broker_has_not_synced_is_on_disk_before_it_is_acknowledge
                 Some(&value.as_str())
             );
         }
+    });
+}
+
+#[test]
+fn deleted_records_stay_deleted_on_each_replica_after_a_power_cut() {
+    simulate_one(4, THREE, async |site| {
+        let jobs = (JOBS, 0);
+        site.create_topic(JOBS, 1, &[]).await;
+        site.place(jobs, &[1, 2, 3]).await;
+        site.write(jobs, &["a", "b", "c"]).await;
+        site.delete_records(jobs, 2).await.unwrap();
+
+        for node in site.nodes() {
+            site.kill(node);
+            let disk = Arc::clone(site.world().disk(site.machine(node)));
+            disk.power_loss();
+
+            // Any of them may lead next.
+            let checkpoint = disk.read_to_end(Path::new("/data/log-start-offset-checkpoint"));
+            let entry = format!("{JOBS} 0 2\n");
+            assert!(checkpoint.unwrap().ends_with(entry.as_bytes()), "{node}");
+        }
+
+        site.start_all().await;
+        assert_eq!(until(async || site.log_start(jobs).await).await, 2);
     });
 }
 

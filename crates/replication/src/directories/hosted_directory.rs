@@ -11,7 +11,7 @@ use dohle_log::LogDirectory;
 use dohle_model::{DirectoryId, Offset, TopicPartition};
 use dohle_seams::{DiskProgress, Environment, Fault, Operation, Randomness, with_path};
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use crate::directories::directory_pools::DirectoryPools;
@@ -92,6 +92,7 @@ pub struct HostedDirectory {
     changes: watch::Sender<usize>,
     /// Whether a high watermark has moved since the last checkpoint.
     high_watermarks_moved: AtomicBool,
+    log_start_moves: Arc<Notify>,
     written: Mutex<WrittenCheckpoints>,
     shortage_reported: Mutex<Option<Instant>>,
     progress: DiskProgress,
@@ -124,6 +125,7 @@ impl HostedDirectory {
             failure: OnceLock::new(),
             changes,
             high_watermarks_moved: AtomicBool::new(false),
+            log_start_moves: Arc::default(),
             written: Mutex::default(),
             shortage_reported: Mutex::default(),
             progress: DiskProgress::default(),
@@ -337,6 +339,11 @@ impl HostedDirectory {
         if !self.high_watermarks_moved.load(Ordering::SeqCst) {
             self.high_watermarks_moved.store(true, Ordering::SeqCst);
         }
+    }
+
+    /// Tells the task that stores the log start offsets that one of them has moved.
+    pub(crate) fn log_start_moves(&self) -> &Arc<Notify> {
+        &self.log_start_moves
     }
 
     /// Whether a high watermark has moved since the last call.

@@ -166,13 +166,15 @@ impl Partition {
         // Once tiering is off, the leader must not send consumers here for what was in the bucket.
         let reader = self.reader();
         let is_off = self.reader().was_tiered() && !self.config().remote_storage_enable;
+        // The leader confirms a DeleteRecords by this offset.
+        let stored_start = self.offsets.stored_log_start();
         let position = FollowerPosition {
             leader_epoch: followed.leader_epoch,
             offset: self.reader().log_end_offset(),
             log_start_offset: if is_off {
-                reader.local_log_start_offset()
+                stored_start.max(reader.first_base_offset())
             } else {
-                reader.log_start_offset()
+                stored_start
             },
             last_fetched_epoch: self.reader().latest_epoch(),
             high_watermark: self.high_watermark(),

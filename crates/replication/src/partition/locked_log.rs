@@ -106,6 +106,7 @@ impl Drop for LockedLog<'_> {
 
         if partition.reader().log_start_offset() != self.log_start_offset {
             partition.mark();
+            partition.directory().log_start_moves().notify_one();
         }
 
         let lowered = (self.has_gone_back && !partition.is_closed()).then(|| {

@@ -63,7 +63,7 @@ impl fmt::Display for Offsets {
 #[error("the offsets are out of order: {0}")]
 pub(crate) struct DisorderedOffsets(Offsets);
 
-/// Whether a change has moved the high watermark. Checkpoints and waiting requests have to learn of that.
+/// Whether a change has moved an offset. Checkpoints and waiting requests have to learn of that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub(crate) enum Movement {
@@ -76,6 +76,7 @@ pub(crate) enum Movement {
 pub(crate) struct PartitionOffsets {
     reader: Arc<LogReader>,
     high_watermark: AtomicI64,
+    stored_log_start: AtomicI64,
 }
 
 impl PartitionOffsets {
@@ -86,6 +87,7 @@ impl PartitionOffsets {
             .min(reader.log_end_offset())
             .max(reader.local_log_start_offset());
         Self {
+            stored_log_start: AtomicI64::new(reader.log_start_offset().0),
             reader,
             high_watermark: AtomicI64::new(high_watermark.0),
         }
@@ -97,6 +99,21 @@ impl PartitionOffsets {
 
     pub(crate) fn high_watermark(&self) -> Offset {
         Offset(self.high_watermark.load(Ordering::SeqCst))
+    }
+
+    /// The log start offset as far as it outlasts a crash.
+    pub(super) fn stored_log_start(&self) -> Offset {
+        let stored = Offset(self.stored_log_start.load(Ordering::SeqCst));
+        stored.min(self.reader.log_start_offset())
+    }
+
+    /// Notes the log start offset that the checkpoint has.
+    pub(super) fn set_stored_log_start(&self, start: Offset) -> Movement {
+        if self.stored_log_start.swap(start.0, Ordering::SeqCst) == start.0 {
+            Movement::Unmoved
+        } else {
+            Movement::Moved
+        }
     }
 
     /// The present offsets. They belong together only while the log is locked.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use dohle_config::ServerConfig;
 use dohle_log::ProducerBudget;
 use dohle_seams::{OffloadExt, Workers};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
 use crate::compaction;
@@ -99,6 +99,9 @@ const INTERVAL_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 /// No job runs more often than this, whatever its configuration.
 const INTERVAL_MIN: Duration = Duration::from_millis(1);
 
+/// The pause after the log start offsets were stored. It lets the frequent purges of Kafka Streams share a sync.
+const LOG_STARTS_PAUSE: Duration = Duration::from_millis(100);
+
 /// Starts the jobs. They stop when the returned set or the manager is dropped.
 pub(crate) fn start(
     manager: &Arc<ReplicaManager>,
@@ -116,10 +119,6 @@ pub(crate) fn start(
         every(
             Job::Checkpoint(Checkpoint::RecoveryPoints),
             intervals.recovery_point_checkpoint,
-        ),
-        every(
-            Job::Checkpoint(Checkpoint::LogStartOffsets),
-            intervals.log_start_offset_checkpoint,
         ),
         every(
             Job::Checkpoint(Checkpoint::HighWatermarks),
@@ -171,6 +170,12 @@ pub(crate) fn start(
     tasks.spawn_on(compare_clocks(Arc::downgrade(manager)), &runtime);
 
     for position in 0..manager.directories().len() {
+        let interval = intervals.log_start_offset_checkpoint;
+        let moves = Arc::clone(manager.directories()[position].log_start_moves());
+        tasks.spawn_on(
+            store_log_starts(Arc::downgrade(manager), position, moves, interval),
+            &runtime,
+        );
         tasks.spawn_on(watch_space(Arc::downgrade(manager), position), &runtime);
         tasks.spawn_on(
             checking::run_in_turn(Arc::downgrade(&manager.repairs), position, intervals.repair),
@@ -241,6 +246,30 @@ async fn run(
 
         drop(manager);
         tokio::time::sleep(interval).await;
+    }
+}
+
+/// Stores the log start offsets of the log directory at `position` when one has moved, because DeleteRecords waits for
+/// that, and at the latest after `interval`.
+async fn store_log_starts(
+    manager: Weak<ReplicaManager>,
+    position: usize,
+    moves: Arc<Notify>,
+    interval: Duration,
+) {
+    loop {
+        let _ = tokio::time::timeout(interval, moves.notified()).await;
+        let Some(manager) = manager.upgrade() else {
+            return;
+        };
+
+        let directory = &manager.directories()[position];
+        if !manager.replicas.store_log_starts(directory).await {
+            moves.notify_one();
+        }
+
+        drop(manager);
+        tokio::time::sleep(LOG_STARTS_PAUSE).await;
     }
 }
 

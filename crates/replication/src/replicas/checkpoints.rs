@@ -41,6 +41,33 @@ impl HostedReplicas {
         }
     }
 
+    /// Writes the log start offsets of a directory that is online, and tells the partitions. Returns `false` if that
+    /// has to be repeated, as on a full disk.
+    pub(crate) async fn store_log_starts(
+        self: &Arc<Self>,
+        directory: &Arc<HostedDirectory>,
+    ) -> bool {
+        if directory.failure().is_some() {
+            return true;
+        }
+
+        let replicas = Arc::clone(self);
+        let at = Arc::clone(directory);
+        let store = move || {
+            // The checkpoint gets these offsets, or later ones.
+            let partitions = replicas.partitions_in(&at);
+            let starts = Vec::from_iter(partitions.iter().map(|it| it.reader().log_start_offset()));
+            replicas.write_checkpoint(&at, Checkpoint::LogStartOffsets)?;
+
+            for (partition, start) in partitions.iter().zip(starts) {
+                partition.on_log_start_stored(start);
+            }
+            io::Result::Ok(())
+        };
+
+        directory.pools().upkeep.run(store).await.is_ok()
+    }
+
     /// Writes all checkpoint files of a directory, unless it has failed. Blocks.
     pub(crate) fn write_all_checkpoints(&self, directory: &Arc<HostedDirectory>) {
         for checkpoint in Checkpoint::ALL {

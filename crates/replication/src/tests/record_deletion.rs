@@ -30,10 +30,11 @@ async fn delete_records_raises_the_log_start_and_never_lowers_it() {
         partition.delete_records(Some(Offset(2))).unwrap(),
         Offset(2)
     );
-    assert_eq!(
-        (start(), partition.low_watermark(none_is_live).unwrap()),
-        (Offset(2), Some(Offset(2)))
-    );
+
+    let low = || partition.low_watermark(none_is_live).unwrap();
+    assert_eq!((start(), low()), (Offset(2), Some(Offset(0))));
+    partition.on_log_start_stored(Offset(2));
+    assert_eq!(low(), Some(Offset(2)));
 
     let below = read(partition, Offset(1), 1000).unwrap_err();
     assert_eq!(below.error_code(), ErrorCode::OffsetOutOfRange);
@@ -124,6 +125,11 @@ async fn low_watermark_follows_live_replicas_and_wakes_waiting_requests() {
     timeout(Duration::from_secs(1), waiter.woken())
         .await
         .expect("the log start has moved");
+
+    partition.on_log_start_stored(Offset(1));
+    timeout(Duration::from_secs(1), waiter.woken())
+        .await
+        .expect("the log start is stored");
 
     let low = || partition.low_watermark(|id| id == BrokerId(2)).unwrap();
     assert_eq!(low(), None);

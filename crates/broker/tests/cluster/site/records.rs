@@ -277,7 +277,7 @@ impl Site<'_> {
         }];
         let request = DeleteRecordsRequest {
             topics,
-            timeout_ms: 1000,
+            timeout_ms: 1400,
         };
 
         self.ask(Role::Leader(topic, partition_index), async |client| {

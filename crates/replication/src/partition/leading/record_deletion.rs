@@ -4,6 +4,7 @@ use dohle_model::{BrokerId, Offset};
 use dohle_protocol::ErrorCode;
 
 use crate::partition::leading::record_source::ReadOnly;
+use crate::partition::offsets::Movement;
 use crate::partition::removal::{Removal, RemovalError};
 use crate::partition::{Partition, PartitionError};
 
@@ -81,8 +82,15 @@ impl Partition {
         Ok(requested)
     }
 
-    /// The first offset that some live replica may still have a record for. Returns `None` if a live follower has not
-    /// yet reported its log start.
+    /// Notes the log start offset that the checkpoint has, on a leader or a follower.
+    pub(crate) fn on_log_start_stored(&self, start: Offset) {
+        if self.offsets.set_stored_log_start(start) == Movement::Moved {
+            self.wake_watchers();
+        }
+    }
+
+    /// The first offset that some live replica may still have a record for, even after a crash. Returns `None` if a
+    /// live follower has not yet reported its log start.
     ///
     /// # Errors
     /// If this broker does not lead the partition.
@@ -92,7 +100,7 @@ impl Partition {
     ) -> Result<Option<Offset>, PartitionError> {
         self.check_leadership(None)?;
 
-        let start = self.reader().log_start_offset();
+        let start = self.offsets.stored_log_start();
         let low = self
             .role
             .leader()
