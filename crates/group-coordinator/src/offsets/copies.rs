@@ -64,7 +64,8 @@ impl OffsetManager {
         found
     }
 
-    /// Commits the offsets that differ, and renews those that are halfway to their expiry. A negative one is deleted.
+    /// Commits the offsets that differ, and renews the copies that are halfway to their expiry. A negative one is
+    /// deleted.
     pub(crate) fn copy(
         &self,
         groups: &mut Groups,
@@ -105,8 +106,9 @@ impl OffsetManager {
                 let own = stored
                     .filter(is_own)
                     .filter(|own| own.is_of_topic(topic.topic_id));
-                if own.is_some_and(|own| own.offset > copied.offset) {
-                    if copied.offset >= 0 {
+                // As a copy, the offset of a group that has moved and is level would go with that of the source.
+                if let Some(own) = own.filter(|own| own.offset >= copied.offset) {
+                    if (0..own.offset).contains(&copied.offset) {
                         outcome = AHEAD_OF_SOURCE;
                     }
                     return false;
@@ -129,9 +131,8 @@ impl OffsetManager {
                         && (stored.topic_id, stored.leader_epoch, &stored.metadata)
                             == (topic.topic_id, copied.leader_epoch, &copied.metadata);
 
-                    // As a copy, the offset of a group that has moved and is level would go with that of the source.
                     stored.offset == copied.offset
-                        && (is_same_copy || own.is_some())
+                        && is_same_copy
                         && stored.expire_timestamp_ms.is_none()
                         && context
                             .now

@@ -107,6 +107,9 @@ fn equal_offset_of_a_client_outlasts_its_deletion_at_the_source() {
     let mut machine = mirror();
     copy(&mut machine, at(3));
     machine.commit(at(3)).unwrap();
+
+    // A copy would be renewed by now.
+    machine.advance(4 * DAY);
     assert_eq!(copy(&mut machine, at(3)), ErrorCode::None);
     assert_eq!(
         (copy(&mut machine, at(-1)), machine.fetch("topic")),
