@@ -12,7 +12,7 @@ use dohle_integration_tests::checkout::package_folder;
 const ALLOWED: [(&str, &[&str]); 47] = [
     ("model", &[]),
     ("seams", &["model"]),
-    ("config", &["model"]),
+    ("config", &["java-regex", "model"]),
     ("protocol", &["model"]),
     ("security", &["model", "protocol"]),
     ("quotas", &[]),
@@ -172,6 +172,7 @@ const ALLOWED: [(&str, &[&str]); 47] = [
             "metadata",
             "controller",
             "record-formats",
+            "java-regex",
         ],
     ),
     // Reads and writes the files of a node. The binary passes in the quorum's store.

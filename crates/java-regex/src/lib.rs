@@ -11,4 +11,4 @@ mod substitution;
 mod translation;
 
 pub use substitution::{JavaPattern, Substitution, SubstitutionError, UnknownGroups};
-pub use translation::PatternError;
+pub use translation::{PatternError, translate};

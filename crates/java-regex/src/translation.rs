@@ -74,8 +74,12 @@ struct Translation<'a> {
     outer_flags: Vec<Flags>,
 }
 
-/// The pattern in the syntax of `fancy_regex`, with the same groups.
-pub(crate) fn translate(pattern: &str) -> Result<String, PatternError> {
+/// The pattern in the syntax of `fancy_regex`, with the same groups. The library `regex` takes it, too, unless it needs
+/// backtracking, as `$` does.
+///
+/// # Errors
+/// If the pattern is malformed or not supported. The libraries find further mistakes.
+pub fn translate(pattern: &str) -> Result<String, PatternError> {
     let pattern = without_quotations(pattern);
     let mut translation = Translation {
         rest: &pattern,

@@ -4,29 +4,28 @@ use std::collections::BTreeMap;
 
 use dohle_client::Admin;
 use dohle_client::admin::{Replicas, TopicDescription};
-use fancy_regex::Regex;
+use dohle_java_regex::JavaPattern;
 
 use crate::tool::Failure;
 
 /// Names of topics, as Kafka's tools take them: a regular expression for the whole name, in which commas separate
 /// alternatives.
 #[derive(Debug)]
-pub(crate) struct TopicFilter(Regex);
+pub(crate) struct TopicFilter(JavaPattern);
 
 impl TopicFilter {
     pub(crate) fn new(text: &str) -> Result<Self, Failure> {
         // Property files may bring quotes.
         let plain = text.trim().replace(',', "|").replace(' ', "");
         let plain = plain.trim_matches(['"', '\'']);
-        let whole = Regex::new(&format!("^(?:{plain})$"));
-        whole
+        JavaPattern::new(plain)
             .map(Self)
             .map_err(|_| Failure::text(format!("{plain} is an invalid regex.")))
     }
 
     pub(crate) fn matches(&self, topic: &str) -> bool {
         // An expression that takes too many steps matches nothing.
-        self.0.is_match(topic).unwrap_or(false)
+        self.0.matches_whole(topic).unwrap_or(false)
     }
 }
 

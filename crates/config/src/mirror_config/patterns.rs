@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use dohle_java_regex::translate;
 use regex::{RegexSet, RegexSetBuilder};
 
 use super::is_made_of;
@@ -23,15 +24,9 @@ impl NamePatterns {
     /// If a pattern is invalid, too large, or needs backtracking.
     pub fn parse(list: &str) -> Result<Self, String> {
         let written = split(list);
-        // Between the anchors, `a)|(b` would pass.
-        compile(
-            written
-                .iter()
-                .filter(|pattern| !is_made_of(pattern, "._-"))
-                .cloned(),
-        )?;
-
-        let anchored = compile(written.iter().map(|pattern| format!("^(?:{pattern})$")))?;
+        let anchor = |pattern: &String| Ok(format!("^(?:{})$", in_library_syntax(pattern)?));
+        let anchored: Result<Vec<_>, String> = written.iter().map(anchor).collect();
+        let anchored = compile(anchored?)?;
         Ok(Self { written, anchored })
     }
 
@@ -67,7 +62,24 @@ impl NamePatterns {
     }
 }
 
-fn compile(patterns: impl Iterator<Item = String>) -> Result<RegexSet, String> {
+/// A valid pattern in the syntax of the library `regex`. One that is written in that syntax keeps its meaning, because
+/// it may be stored. Any other one has the meaning that it has in Java.
+fn in_library_syntax(pattern: &str) -> Result<String, String> {
+    // Each is tried alone, because `a)|(b` would pass between the anchors.
+    let check = |pattern: String| compile([&pattern]).map(|_| pattern);
+    if is_made_of(pattern, "._-") {
+        return Ok(pattern.to_owned());
+    }
+
+    check(pattern.to_owned()).or_else(|error| {
+        // A whole name has to match anyway, and Java's `$` would need a look-ahead.
+        let open_ended = pattern.strip_suffix('$').filter(|it| !it.ends_with('\\'));
+        let translated = translate(open_ended.unwrap_or(pattern)).ok();
+        translated.and_then(|it| check(it).ok()).ok_or(error)
+    })
+}
+
+fn compile(patterns: impl IntoIterator<Item = impl AsRef<str>>) -> Result<RegexSet, String> {
     let compiled = RegexSetBuilder::new(patterns)
         .dot_matches_new_line(true)
         .size_limit(COMPILED_BYTES_MAX)

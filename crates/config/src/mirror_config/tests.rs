@@ -113,6 +113,25 @@ fn patterns_match_whole_names_and_never_internal_topics() {
 }
 
 #[test]
+fn patterns_of_java_are_taken_unless_they_need_backtracking() {
+    let names = ["shop.order-lines", "web.clicks", "web-clicks"];
+    for (pattern, expected) in [
+        (r"shop[\w-.]+", [true, false, false]),
+        (r"^shop[\w-.]+$", [true, false, false]),
+        (r"\Qweb.clicks\E", [false, true, false]),
+        (r"\p{Alnum}+\.\p{Lower}+", [false, true, false]),
+        // Java would read a class of the characters between the brackets.
+        (r"[[:alpha:]]+-.*", [false, false, true]),
+    ] {
+        let patterns = NamePatterns::parse(pattern).unwrap();
+        assert_eq!(names.map(|it| patterns.matches(it)), expected, "{pattern}");
+    }
+
+    let refusal = NamePatterns::parse("(?!.*test).+").unwrap_err();
+    assert!(refusal.contains("look-around"), "{refusal}");
+}
+
+#[test]
 fn excluded_topic_settings_add_to_the_local_ones() {
     let config = parse(&["mirror.topic.properties.exclude=retention.*"]).unwrap();
     let copied = ["retention.ms", "min.insync.replicas", "segment.ms"]
