@@ -466,13 +466,16 @@ impl FetcherTask {
     /// How long the leader may hold the next request. A flush that has just begun is likely to end soon, while one on a
     /// slow disk must not cause a request in every millisecond.
     fn wait_max(&self, due: &FetchPlan) -> Duration {
-        if due.flushing.is_empty() {
-            return self.settings.wait_max;
-        }
+        let wait = if !due.flushing.is_empty() {
+            let wait = self.flush_began.elapsed() / WAIT_DURING_FLUSH_DIVISOR;
+            wait.clamp(WAIT_DURING_FLUSH_MIN, WAIT_DURING_FLUSH_MAX)
+        } else if due.is_storing_log_start {
+            WAIT_DURING_FLUSH_MAX
+        } else {
+            Duration::MAX
+        };
 
-        let wait = self.flush_began.elapsed() / WAIT_DURING_FLUSH_DIVISOR;
-        wait.clamp(WAIT_DURING_FLUSH_MIN, WAIT_DURING_FLUSH_MAX)
-            .min(self.settings.wait_max)
+        wait.min(self.settings.wait_max)
     }
 
     async fn fetch(&mut self, due: &FetchPlan) -> Result<(), PeerError> {

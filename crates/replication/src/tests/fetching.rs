@@ -264,7 +264,7 @@ async fn log_that_is_truncated_to_the_leaders_start_restarts_before_the_next_fet
         let (request, _) = next(&mut requests).await;
         let asked = &request.topics[0].partitions[0];
         assert_eq!(
-            (asked.fetch_offset, asked.log_start_offset),
+            (asked.fetch_offset, partition.reader().log_start_offset().0),
             (2, expected_start)
         );
     }

@@ -237,6 +237,13 @@ async fn lane_reports_what_happens_to_an_idle_partition() {
         .unwrap();
     answer.send(in_session(FetchResponse::default())).unwrap();
 
+    // The new start counts only once it is stored, and the leader must not hold the request for long meanwhile.
+    let (request, answer) = next(&mut requests).await;
+    assert_eq!((request.topics, request.max_wait_ms), (vec![], 20));
+
+    partition.on_log_start_stored(Offset(1));
+    answer.send(in_session(FetchResponse::default())).unwrap();
+
     let (request, _) = next(&mut requests).await;
     assert_eq!(request.topics[0].partitions[0].log_start_offset, 1);
 }

@@ -82,6 +82,11 @@ impl Partition {
         Ok(requested)
     }
 
+    /// Whether the log start offset has moved since it was stored.
+    pub(crate) fn is_storing_log_start(&self) -> bool {
+        self.offsets.stored_log_start() < self.reader().log_start_offset()
+    }
+
     /// Notes the log start offset that the checkpoint has, on a leader or a follower.
     pub(crate) fn on_log_start_stored(&self, start: Offset) {
         if self.offsets.set_stored_log_start(start) == Movement::Moved {

@@ -27,6 +27,8 @@ pub(super) struct FetchPlan {
     pub(super) next_urgent: Option<Instant>,
     /// Partitions whose records have to reach the disk first.
     pub(super) flushing: Vec<AwaitedFlush>,
+    /// Whether a partition is about to report a new log start offset, for which a DeleteRecords may wait.
+    pub(super) is_storing_log_start: bool,
     /// Partitions whose disk has no room for records.
     pub(super) without_room: Vec<Arc<Partition>>,
 }
@@ -145,7 +147,11 @@ impl Planner {
 
             fetched.insert(*key, Arc::clone(partition));
 
+            let is_storing_log_start = partition.is_storing_log_start();
+            plan.is_storing_log_start |= is_storing_log_start;
+
             let is_busy = has_changed
+                || is_storing_log_start
                 || lacks_space
                 || partition.lags()
                 || position.destination != Destination::Log;
