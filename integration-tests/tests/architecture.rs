@@ -12,6 +12,7 @@ use dohle_integration_tests::checkout::package_folder;
 const ALLOWED: [(&str, &[&str]); 47] = [
     ("model", &[]),
     ("seams", &["model"]),
+    ("java-regex", &[]),
     ("config", &["java-regex", "model"]),
     ("protocol", &["model"]),
     ("security", &["model", "protocol"]),
@@ -71,7 +72,6 @@ const ALLOWED: [(&str, &[&str]); 47] = [
     ),
     ("share-partitions", &["model", "protocol"]),
     ("network", &["protocol", "security", "quotas", "seams"]),
-    ("java-regex", &[]),
     ("tls", &["java-regex", "network"]),
     ("http", &["network", "seams", "security", "tls"]),
     (

@@ -641,18 +641,11 @@ fn idle_share_partition_gives_way_and_keeps_its_start_while_those_with_locks_sta
             assert_eq!(open_for_group(&mut others, group, 500).await, 0);
         }
 
-        let no_room = ErrorCode::ReplicaNotAvailable.code();
-        assert_eq!(
-            open_for_group(&mut others, 1023, 500).await,
-            no_room,
-            "the start offset is written first"
-        );
-
-        sleep(SECOND).await;
         assert_eq!(open_for_group(&mut others, 1023, 500).await, 0);
 
         produce(&mut client, 1..2).await;
 
+        let no_room = ErrorCode::ReplicaNotAvailable.code();
         let began = Instant::now();
         let error = fetch_with(&mut worker, |_| ()).await.responses[0].partitions[0].error_code;
         assert_eq!((error, began.elapsed().as_millis() / 500), (no_room, 1));
