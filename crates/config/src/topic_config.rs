@@ -109,6 +109,8 @@ pub struct TopicConfig {
     pub fsync_enable: bool,
     /// `index.interval.bytes`
     pub index_interval_bytes: i32,
+    /// Whether the topic is a mirror whose records expire at its source. This is no setting.
+    pub is_retention_suspended: bool,
     /// `leader.replication.throttled.replicas`
     pub leader_throttled_replicas: ThrottledReplicas,
     /// `local.retention.bytes`, unless it follows `retention.bytes`. The method of this name has the effective value.
@@ -182,6 +184,7 @@ impl Default for TopicConfig {
             follower_throttled_replicas: ThrottledReplicas::default(),
             fsync_enable: true,
             index_interval_bytes: 4096,
+            is_retention_suspended: false,
             leader_throttled_replicas: ThrottledReplicas::default(),
             local_retention_bytes: None,
             local_retention_ms: None,

@@ -379,7 +379,10 @@ impl PartitionLog {
 
             total_bytes -= size_bytes;
 
-            let is_before_start = segment.next_offset() <= log_start_offset;
+            // The active segment waits for its expiry, or frequent purges would each roll the log. A mirror's never
+            // expires.
+            let may_go_early = !is_active || self.config.is_retention_suspended;
+            let is_before_start = may_go_early && segment.next_offset() <= log_start_offset;
             let is_beyond_size = limits.size_bytes.is_some_and(|max| total_bytes >= max);
             if !is_before_start && !is_beyond_size {
                 // The age of records in a hole is unknown, so their segment expires only with a later one.

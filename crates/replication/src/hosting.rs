@@ -501,6 +501,7 @@ impl Hosting {
             TopicConfig {
                 retention_ms: -1,
                 retention_bytes: -1,
+                is_retention_suspended: true,
                 ..config
             }
         } else {

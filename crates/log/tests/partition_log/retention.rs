@@ -148,11 +148,17 @@ fn compacted_topic_keeps_old_segments() {
 }
 
 #[test]
-fn active_segment_leaves_the_disk_once_all_its_records_are_deleted() {
-    let (_, mut log) = aged(config());
-    append(&mut log, &Sent::plain(3, 70), 0).unwrap();
+fn active_segment_of_a_mirror_leaves_the_disk_once_all_its_records_are_deleted() {
+    for (is_retention_suspended, start, first_segment) in
+        [(true, 362, 360), (true, 363, 363), (false, 363, 360)]
+    {
+        let (_, mut log) = aged(TopicConfig {
+            is_retention_suspended,
+            retention_ms: -1,
+            ..config()
+        });
+        append(&mut log, &Sent::plain(3, 70), 0).unwrap();
 
-    for (start, first_segment) in [(362, 360), (363, 363)] {
         log.raise_log_start_offset(Offset(start)).unwrap();
         log.delete_old_segments(Offset(363), NOW).unwrap();
         assert_eq!(log.reader().first_base_offset(), Offset(first_segment));
