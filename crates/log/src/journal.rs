@@ -19,7 +19,7 @@ use dohle_model::{PartitionIndex, TopicId};
 use dohle_seams::{Disk, Fault, Randomness, RandomnessExt};
 use parking_lot::Mutex;
 
-use self::file::JournalFiles;
+use self::file::{JournalFiles, remove_files};
 pub use self::format::GROUP_RECORD_BYTES_MAX;
 use self::format::{Entry, GroupBuilder};
 pub(crate) use self::replay::{is_needed, replay};
@@ -175,7 +175,21 @@ impl Journal {
 
     /// Makes the checkpoints of all generations, so that programs without a journal find all records. Blocks.
     pub(crate) fn empty(&self) -> io::Result<()> {
-        self.writer.lock().as_mut().map_or(Ok(()), Writer::empty)
+        self.writer.lock().as_mut().map_or(Ok(()), Writer::empty)?;
+        self.erase_if_empty()
+    }
+
+    /// Removes the copies of records from the files, unless a generation is in use. Otherwise, records that a client
+    /// has erased would stay there for as long as no group overwrites them. Blocks.
+    ///
+    /// # Errors
+    /// Returns the disk's error. The log directory must then be taken offline.
+    pub fn erase_if_empty(&self) -> io::Result<()> {
+        match &mut *self.writer.lock() {
+            None => remove_files(&*self.disk, &self.directory),
+            Some(writer) if writer.current.is_some() || writer.previous.is_some() => Ok(()),
+            Some(writer) => writer.files.erase(),
+        }
     }
 }
 
@@ -288,7 +302,7 @@ impl Writer {
         };
 
         // The logs stay listed until this has succeeded, because a start would replay their entries.
-        self.files.clear(*generation)?;
+        self.files.clear(*generation, previous.end)?;
 
         // The offsets of a log that has been reset meanwhile may belong to other records.
         for (_, end) in logs

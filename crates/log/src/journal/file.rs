@@ -91,9 +91,18 @@ impl JournalFiles {
         })
     }
 
-    /// Makes the file of a generation empty. Blocks.
-    pub(super) fn clear(&mut self, generation: u64) -> io::Result<()> {
-        self.change(generation, |growing| clear(&*growing.file))
+    /// Makes the file of a generation empty, whose groups end at `end`. The bytes behind them are those of earlier
+    /// generations, and go, because their records may have been erased since. Blocks.
+    pub(super) fn clear(&mut self, generation: u64, end: u64) -> io::Result<()> {
+        self.change(generation, |growing| {
+            growing.shrink_to(end)?;
+            clear(&*growing.file)
+        })
+    }
+
+    /// Removes all bytes from both files, which must be empty. Blocks.
+    pub(super) fn erase(&mut self) -> io::Result<()> {
+        (0..2).try_for_each(|generation| self.change(generation, |growing| growing.shrink_to(0)))
     }
 
     fn change<T>(
@@ -113,7 +122,28 @@ impl JournalFiles {
     }
 }
 
+/// Removes the empty files that an earlier process has left. Blocks.
+pub(super) fn remove_files(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
+    for name in NAMES {
+        let path = directory.join(name);
+        if disk.facts(&path)?.is_some() {
+            disk.remove_file(&path)?;
+        }
+    }
+
+    Ok(())
+}
+
 impl GrowingFile {
+    fn shrink_to(&mut self, end: u64) -> io::Result<()> {
+        if end < self.size_bytes {
+            self.file.set_size(end).map_err(lost)?;
+            self.size_bytes = end;
+        }
+
+        Ok(())
+    }
+
     /// Returns false if the limit or a full disk keeps the file from reaching `end`.
     fn grow_to(&mut self, end: u64) -> io::Result<bool> {
         if end <= self.size_bytes {

@@ -229,6 +229,44 @@ fn first_batch_of_a_leader_epoch_needs_no_flush_and_is_not_doubted_after_a_power
 }
 
 #[test]
+fn copies_of_records_leave_a_journal_that_is_less_busy_or_idle() {
+    let used_blocks = |disk: &SimulatedDisk| {
+        let read = |name| disk.read_to_end(&Path::new(ROOT).join(name));
+        let files = ["journal.0", "journal.1"].map(|name| read(name).unwrap_or_default());
+        let blocks = files.iter().flat_map(|file| file.chunks(BLOCK_BYTES));
+        blocks.filter(|it| it.iter().any(|byte| *byte != 0)).count()
+    };
+    let make_checkpoint = |node: &Node| {
+        let journal = node.directory.journal();
+        let synced = journal.begin_checkpoint().unwrap().sync(|| ()).unwrap();
+        journal.end_checkpoint(&synced).unwrap();
+    };
+
+    // Each file is used once more, for one group.
+    let mut node = Node::with_journaled_records();
+    for tag in [4, 5] {
+        make_checkpoint(&node);
+        let tail = node.append(tag);
+        assert_eq!(node.write(&[&tail]).unwrap(), [true]);
+    }
+    make_checkpoint(&node);
+    assert_eq!(used_blocks(&node.disk), 0);
+
+    let node = Node::with_journaled_records();
+    node.directory.journal().erase_if_empty().unwrap();
+    assert_eq!(used_blocks(&node.disk), 3, "these are still needed");
+
+    make_checkpoint(&node);
+    node.directory.journal().erase_if_empty().unwrap();
+    assert_eq!(used_blocks(&node.disk), 0);
+
+    let disk = Node::with_journaled_records().lose_unsynced_records();
+    let node = Node::start(&disk, 1);
+    node.directory.journal().erase_if_empty().unwrap();
+    assert_eq!(used_blocks(&disk), 0);
+}
+
+#[test]
 fn tail_from_before_a_truncation_is_refused() {
     let mut node = Node::with_journaled_records();
     let tail = node.append(4);

@@ -125,7 +125,7 @@ impl HostedDirectory {
     fn try_checkpoint_journal(&self) -> io::Result<()> {
         let journal = self.log_directory().journal();
         let Some(checkpoint) = journal.begin_checkpoint() else {
-            return Ok(());
+            return journal.erase_if_empty();
         };
 
         let operation = self.operation();
