@@ -239,7 +239,8 @@ async fn lane_reports_what_happens_to_an_idle_partition() {
 
     // The new start counts only once it is stored, and the leader must not hold the request for long meanwhile.
     let (request, answer) = next(&mut requests).await;
-    assert_eq!((request.topics, request.max_wait_ms), (vec![], 20));
+    assert_eq!(request.topics[0].partitions[0].log_start_offset, 0);
+    assert_eq!(request.max_wait_ms, 20);
 
     partition.on_log_start_stored(Offset(1));
     answer.send(in_session(FetchResponse::default())).unwrap();
