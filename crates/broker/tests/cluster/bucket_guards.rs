@@ -318,6 +318,20 @@ fn sole_replica_that_has_crashed_once_needs_no_bucket_after_a_later_clean_stop()
 }
 
 #[test]
+fn deleted_remote_records_stay_deleted_after_a_crash() {
+    simulate_with_unguarded_bucket(1, ONE, async |site| {
+        create(site).await;
+        site.write(PARTITION, &VALUES).await;
+        wait_for_local_start(site, 1, 9).await;
+
+        site.delete_records(PARTITION, 9).await.unwrap();
+        site.kill(1);
+        site.start(1).await;
+        assert_eq!(site.read(PARTITION).await.values(), VALUES[9..]);
+    });
+}
+
+#[test]
 fn sole_replica_gets_uploaded_records_back_that_it_lacks_after_a_crash() {
     simulate_with_unguarded_bucket(
         1,

@@ -1085,3 +1085,18 @@ fn failed_start_keeps_the_clean_shutdown_marker() {
         node.shutdown().await;
     });
 }
+
+#[test]
+fn records_are_deleted_on_a_disk_that_has_no_room_for_the_checkpoint() {
+    simulate(4, |mut world| async move {
+        let _node = world.start().await;
+        let mut client = world.connect();
+        client.create_topic("orders", 1, &[]).await.unwrap();
+
+        let values = ["a", "b"].map(str::to_owned);
+        assert_eq!(client.produce("orders", 0, &values).await.unwrap(), Ok(0));
+
+        world.disk.set_capacity_bytes(Some(0));
+        assert_eq!(delete_one(&mut client, "orders", 0, 1).await, (1, 0));
+    });
+}

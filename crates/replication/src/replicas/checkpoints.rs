@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
+use dohle_model::Offset;
 use dohle_seams::OffloadExt;
 
 use crate::directories::hosted_directory::{Checkpoint, CheckpointOffsets, HostedDirectory};
@@ -57,12 +58,16 @@ impl HostedReplicas {
             // The checkpoint gets these offsets, or later ones.
             let partitions = replicas.partitions_in(&at);
             let starts = Vec::from_iter(partitions.iter().map(|it| it.reader().log_start_offset()));
-            replicas.write_checkpoint(&at, Checkpoint::LogStartOffsets)?;
+            let written = replicas.write_checkpoint(&at, Checkpoint::LogStartOffsets);
 
-            for (partition, start) in partitions.iter().zip(starts) {
-                partition.on_log_start_stored(start);
+            // A full disk holds up no deletion, because that is its remedy.
+            if at.failure().is_none() {
+                for (partition, start) in partitions.iter().zip(starts) {
+                    partition.on_log_start_stored(start);
+                }
             }
-            io::Result::Ok(())
+
+            written
         };
 
         directory.pools().upkeep.run(store).await.is_ok()
@@ -144,10 +149,15 @@ impl HostedReplicas {
     ) -> CheckpointOffsets {
         let offset = |partition: &Partition| match checkpoint {
             Checkpoint::RecoveryPoints => Some(partition.recovery_point()),
-            // A log without an entry starts at its first segment.
+            // A log without an entry starts at its first segment, or with its remote records.
             Checkpoint::LogStartOffsets => {
-                let start = partition.reader().log_start_offset();
-                Some(start).filter(|start| *start != partition.reader().first_base_offset())
+                let reader = partition.reader();
+                let implied = if reader.was_tiered() {
+                    Offset(0)
+                } else {
+                    reader.first_base_offset()
+                };
+                Some(reader.log_start_offset()).filter(|start| *start != implied)
             }
             Checkpoint::HighWatermarks => Some(partition.high_watermark()),
             Checkpoint::CleanedEnds => {
