@@ -439,7 +439,7 @@ impl Finding {
                  which then sends the markers again."
             }
             Self::WrongDeadLetterTopic { .. } => {
-                "Correct this before a record fails, or change the group's errors.deadletterqueue.topic.name."
+                "Failed records wait for their letters. Correct the topic, or the group's errors.deadletterqueue.topic.name."
             }
             Self::DependsOnOneRack(_) => {
                 "Add replicas or racks if these partitions have to survive that."
