@@ -898,8 +898,7 @@ no problems
         };
         let (text, is_healthy) = report(&cluster, &BTreeMap::new(), &[]);
 
-        let expected =
-            "is wrong: the topic dlq.x does not exist [dead-letter-topic-wrong]\n  Correct this";
+        let expected = "is wrong: the topic dlq.x does not exist [dead-letter-topic-wrong]\n  Failed records wait";
         assert!(is_healthy && text.contains(expected), "{text}");
     }
 
