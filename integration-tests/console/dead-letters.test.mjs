@@ -20,7 +20,7 @@ viewerTest('a wrong dead-letter topic is named, and letters are listed and sent 
   await viewer.finds('', 'the topic dlq.jobs does not exist')
   await cluster.produce('jobs', [{ value: 'lost' }])
   await work('--reject', '--max-messages', '1')
-  await viewer.finds(pathOf('groups', GROUP), 'The dead-letter topic is wrong', 'Failed records wait', 'dlq.jobs does not exist')
+  await viewer.finds(pathOf('groups', GROUP), 'The dead-letter topic is wrong', 'stays unfinished', 'dlq.jobs does not exist')
   await cluster.tool('kafka-configs', '--alter', '--group', GROUP, '--delete-config', 'errors.deadletterqueue.topic.name')
   await viewer.finds(pathOf('groups', GROUP), '1 dead letter could not be written')
   await cluster.tool('kafka-configs', '--alter', '--group', GROUP, '--add-config', 'errors.deadletterqueue.topic.name=dlq.jobs')

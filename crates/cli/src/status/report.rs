@@ -898,7 +898,8 @@ no problems
         };
         let (text, is_healthy) = report(&cluster, &BTreeMap::new(), &[]);
 
-        let expected = "is wrong: the topic dlq.x does not exist [dead-letter-topic-wrong]\n  Failed records wait";
+        let expected =
+            "is wrong: the topic dlq.x does not exist [dead-letter-topic-wrong]\n  Correct this";
         assert!(is_healthy && text.contains(expected), "{text}");
     }
 

@@ -439,7 +439,8 @@ impl Finding {
                  which then sends the markers again."
             }
             Self::WrongDeadLetterTopic { .. } => {
-                "Failed records wait for their letters. Correct the topic, or the group's errors.deadletterqueue.topic.name."
+                "Correct this, or change the group's errors.deadletterqueue.topic.name. A record whose letter the topic \
+                 refuses stays unfinished."
             }
             Self::DependsOnOneRack(_) => {
                 "Add replicas or racks if these partitions have to survive that."

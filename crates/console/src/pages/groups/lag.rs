@@ -224,7 +224,7 @@ fn delivery_findings(group: &Group<'_>, deliveries: &ShareDeliveries) -> Markup 
             (ui::notice(Tone::Warning, headline, html! { "No new record is delivered in " (ui::list(records)) ". " (cause.remedy()) }))
         }
         @if let Some(reason) = &deliveries.dead_letter_topic_problem {
-            (ui::notice(Tone::Warning, "The dead-letter topic is wrong", html! { "Failed records wait for their letters, because " (reason) "." }))
+            (ui::notice(Tone::Warning, "The dead-letter topic is wrong", html! { "Correct this: " (reason) ". A record whose letter the topic refuses stays unfinished." }))
         }
         @if deliveries.dead_letters_given_up > 0 {
             (ui::notice(
