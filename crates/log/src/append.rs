@@ -348,7 +348,7 @@ impl PartitionLog {
         }
 
         // Readers see the batches only from here on.
-        write.segment.publish(end);
+        write.segment.publish_appended(end);
         self.reader
             .log_end_offset
             .store(write.next_offset.0, Ordering::Release);

@@ -254,7 +254,7 @@ impl PartitionLog {
         }
 
         // Readers see the batches only from here on.
-        segment.publish(end);
+        segment.publish_appended(end);
         self.reader
             .log_end_offset
             .store(end_offset.0, Ordering::Release);

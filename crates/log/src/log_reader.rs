@@ -1,6 +1,7 @@
 //! The readable side of a log: its bounds, segments and leader epochs. Reads never wait for an append.
 
 mod listing;
+mod sending;
 mod verifying;
 
 use std::io;
@@ -17,6 +18,7 @@ use dohle_seams::DiskFile;
 use parking_lot::{RwLock, RwLockWriteGuard};
 
 pub use self::listing::{BatchQuery, ListedBatch};
+pub(crate) use self::sending::Origin;
 use crate::damage::{DamageKind, KnownDamage};
 use crate::durability::Durability;
 use crate::error::ReadError;
@@ -39,7 +41,10 @@ pub struct LogSlice {
     /// data.
     pub more_follows: bool,
     /// Whether the range is near the end of the log, where data is usually still in memory.
-    pub is_recent: bool,
+    pub(crate) is_recent: bool,
+    /// The offset at which the reader expects the first batch.
+    pub(crate) offset: Offset,
+    pub(crate) origin: Origin,
 }
 
 /// The parameters of [`LogReader::read`].
@@ -69,7 +74,7 @@ impl ReadOptions {
     }
 
     /// Returns the range in this segment, or `None` if all its batches are before `offset`.
-    fn slice_of(self, segment: &Segment) -> io::Result<Option<LogSlice>> {
+    fn slice_of(self, segment: &Arc<Segment>) -> io::Result<Option<LogSlice>> {
         let Self {
             offset,
             upper_bound,
@@ -104,6 +109,8 @@ impl ReadOptions {
             size_bytes,
             more_follows,
             is_recent,
+            offset: offset.max(segment.base_offset()),
+            origin: Origin::Segment(Arc::clone(segment)),
         }))
     }
 }
@@ -328,7 +335,7 @@ impl LogReader {
     /// the first batch is returned in full regardless of its size. At or above `upper_bound` there is nothing to read
     /// yet.
     ///
-    /// Only the position of the batches is determined here, not their content. `waiting` applies to this lookup.
+    /// This only finds the position of the batches, and `waiting` applies to that lookup. [`Self::judge`] reads them.
     ///
     /// # Errors
     /// Returns [`ReadError::OutOfRange`], [`ReadError::Damaged`], [`ReadError::NotInMemory`],
@@ -608,6 +615,8 @@ impl LogReader {
             size_bytes: 0,
             more_follows: false,
             is_recent: true,
+            offset,
+            origin: Origin::Segment(Arc::clone(&segments[at])),
         };
 
         Ok(LocatedRange {
@@ -616,21 +625,6 @@ impl LogReader {
             place: Place::Segment(at),
             offset: requested,
         })
-    }
-
-    /// Brings a [`LogSlice`] that starts at `offset` into memory, so that sending it needs no disk. Blocks.
-    ///
-    /// # Errors
-    /// Returns the disk's error.
-    pub fn load(&self, slice: &LogSlice, offset: Offset) -> Result<(), ReadError> {
-        if slice.size_bytes == 0 {
-            return Ok(());
-        }
-
-        slice
-            .file
-            .load(slice.position, slice.size_bytes)
-            .map_err(|error| self.slice_error(offset, error))
     }
 
     /// Returns the error of reading a [`LogSlice`] that starts at `offset`.

@@ -3,6 +3,7 @@
 //! Only the owner of the log appends, seals and truncates, while readers look up positions concurrently. `size_bytes`
 //! limits the data visible to readers, and is increased last.
 
+mod appended_bytes;
 pub(crate) mod batch_walk;
 pub(crate) mod index;
 mod lookup;
@@ -24,6 +25,7 @@ use dohle_protocol::record_batch::BatchHeader;
 use dohle_seams::{DiskFile, Fault, OpenMode};
 use parking_lot::RwLock;
 
+use self::appended_bytes::AppendedBytes;
 use self::newest_time::IndexedTime;
 pub(crate) use self::recovery::RecoveryResult;
 pub(crate) use self::scan::{CorruptRange, Found, SegmentScan, damage_error, epochs_around};
@@ -128,6 +130,7 @@ pub(crate) struct Segment {
     /// Whether the segment is sealed and fully durable, including the indexes.
     durable: AtomicBool,
     pub(crate) durable_bytes: DurableBytes,
+    pub(crate) appended_bytes: Arc<AppendedBytes>,
     /// The [`FileRole`]. Changes only under the lock of `inner`, so that no reader opens a file during a renaming.
     role: AtomicU8,
     inner: RwLock<Inner>,
@@ -176,6 +179,7 @@ impl Segment {
             created_ms: now_ms,
             durable: AtomicBool::new(false),
             durable_bytes: DurableBytes::default(),
+            appended_bytes: AppendedBytes::none(),
             role: AtomicU8::new(FileRole::Current.code()),
             inner: RwLock::new(Inner {
                 handle: Handle::OnDemand(None),
@@ -373,7 +377,12 @@ impl Segment {
         } else {
             OpenMode::ReadWrite
         };
-        self.folder.disk.open(&self.path("log"), mode)
+        self.open_log(mode)
+    }
+
+    fn open_log(&self, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+        let file = self.folder.disk.open(&self.path("log"), mode)?;
+        Ok(self.appended_bytes.watch(file))
     }
 
     /// Whether the file may be kept open for appends. Never waits: the caller may be working on another disk.
@@ -422,7 +431,7 @@ impl Segment {
                 }
             }
 
-            self.folder.disk.open(&self.path("log"), OpenMode::Read)?
+            self.open_log(OpenMode::Read)?
         };
 
         let found = opened.size_bytes()?;
@@ -533,6 +542,12 @@ impl Segment {
     /// Makes the first `size_bytes` of the file visible to readers.
     pub(crate) fn publish(&self, size_bytes: u64) {
         self.size_bytes.store(size_bytes, Ordering::Release);
+    }
+
+    /// Like [`Self::publish`], for batches that were verified in memory and have just been written.
+    pub(crate) fn publish_appended(&self, size_bytes: u64) {
+        self.appended_bytes.add(self.size_bytes());
+        self.publish(size_bytes);
     }
 
     /// Writes the unwritten index entries to their files if there are enough.

@@ -181,9 +181,8 @@ pub trait DiskFile: Send + Sync + Debug {
     /// Returns `StorageFull`, or another error of the disk.
     fn reserve(&self, from: u64, to: u64) -> io::Result<()>;
 
-    /// Estimates from a few pages whether a region is in the page cache, so that reading or sending it does not wait
-    /// for the disk. The start of the region is not checked because callers have usually just read it. Cheap, and never
-    /// blocks.
+    /// Whether a region is in the page cache, so that reading or sending it does not wait for the disk. Where the system
+    /// cannot count its pages, this is an estimate from a few of them. Cheap, and never blocks.
     fn is_in_memory(&self, position: u64, size_bytes: usize) -> bool;
 
     /// Loads a region into the page cache, and starts reading ahead beyond it. Blocks.
@@ -201,7 +200,7 @@ pub trait DiskFile: Send + Sync + Debug {
 pub struct DiskSpace {
     /// The total size in bytes.
     pub total_bytes: u64,
-    /// The space available to this process, in bytes.
+    /// The space available to this process, in bytes. It is lowered if the file system is running out of inodes.
     pub usable_bytes: u64,
 }
 

@@ -10,6 +10,7 @@ mod thread_pool;
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, IoSlice};
+use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -199,9 +200,12 @@ impl DiskFile for LiveFile {
     }
 
     fn is_in_memory(&self, position: u64, size_bytes: usize) -> bool {
-        probes(position, size_bytes)
-            .skip(1)
-            .all(|at| os::may_be_cached(&self.0, at))
+        let counted = NonZeroU64::new(size_bytes as u64)
+            .and_then(|size_bytes| os::is_all_cached(&self.0, position, size_bytes));
+
+        counted.unwrap_or_else(|| {
+            probes(position, size_bytes).all(|at| os::may_be_cached(&self.0, at))
+        })
     }
 
     fn load(&self, position: u64, size_bytes: usize) -> io::Result<()> {
@@ -288,6 +292,8 @@ const BLOCK_BYTES: u64 = 512;
 /// Up to this much allocated space beyond the file size is rounding or file system metadata. More means that blocks
 /// were reserved.
 const SPARE_BYTES_MAX: u64 = 64 * 1024;
+/// The most space that counts as usable for each free inode, so that the reserve of a disk keeps inodes, too.
+const BYTES_PER_INODE: u64 = 16 * 1024 * 1024;
 /// The distance between the probed pages of a region. The kernel reads ahead in pieces of about this size.
 const PROBE_BYTES: usize = 128 * 1024;
 /// The number of pieces requested ahead of the one being read.
@@ -386,9 +392,15 @@ impl Disk for LiveDisk {
 
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {
         let space = rustix::fs::statvfs(path)?;
+        let mut usable_bytes = space.f_bavail.saturating_mul(space.f_frsize);
+
+        if space.f_favail < usable_bytes / BYTES_PER_INODE && os::limits_inodes(path) {
+            usable_bytes = space.f_favail * BYTES_PER_INODE;
+        }
+
         Ok(DiskSpace {
             total_bytes: space.f_blocks.saturating_mul(space.f_frsize),
-            usable_bytes: space.f_bavail.saturating_mul(space.f_frsize),
+            usable_bytes,
         })
     }
 
@@ -494,7 +506,7 @@ mod tests {
 
         let beyond = file.load(3 * PROBE_BYTES as u64 - 1, 1000).unwrap_err();
         assert_eq!(beyond.kind(), io::ErrorKind::UnexpectedEof);
-        assert!(file.is_in_memory(3 * PROBE_BYTES as u64 - 1, 1000));
+        assert!(os::is_portable() || !file.is_in_memory(3 * PROBE_BYTES as u64 - 1, 1000));
         assert!(file.is_in_memory(0, 0));
 
         let mut bytes = [0; 1000];

@@ -8,8 +8,10 @@ mod portable;
 
 use std::fs::File;
 use std::io::{self, IoSlice};
+use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::fd::BorrowedFd;
+use std::path::Path;
 use std::sync::LazyLock;
 
 /// Calls the function of this system.
@@ -44,10 +46,22 @@ pub(crate) fn may_be_cached(file: &File, position: u64) -> bool {
     of_this_system!(may_be_cached(file, position))
 }
 
+/// Whether the page cache has every page of a region. `None` if it has none, or if the system cannot count them, as
+/// before Linux 6.5.
+#[inline]
+pub(crate) fn is_all_cached(file: &File, position: u64, size_bytes: NonZeroU64) -> Option<bool> {
+    of_this_system!(is_all_cached(file, position, size_bytes))
+}
+
 /// Makes reads and writes of `file` bypass the page cache, or use it again. Fails with [`io::ErrorKind::InvalidInput`]
 /// if they cannot bypass it.
 pub(crate) fn bypass_cache(file: &File, is_bypassed: bool) -> io::Result<()> {
     of_this_system!(bypass_cache(file, is_bypassed))
+}
+
+/// Whether the file system of `path` reports its free inodes truly. Some network file systems always report none.
+pub(crate) fn limits_inodes(path: &Path) -> bool {
+    of_this_system!(limits_inodes(path))
 }
 
 /// Allocates blocks without changing the size of the file, where the system can.

@@ -8,6 +8,7 @@ mod loading;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use dohle_log::{LogSlice, ReadError, RemoteError, Waiting};
 use dohle_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
 use dohle_protocol::ErrorCode;
@@ -53,11 +54,22 @@ pub(crate) struct Follower {
     pub(crate) high_watermark_delay: Duration,
 }
 
+/// How the records of a partition get into the response.
+#[derive(Clone, Debug)]
+pub(crate) enum Records {
+    /// They have only been found, and must not be sent yet.
+    Found(LogSlice),
+    /// They are ready to be sent from their file.
+    Loaded(LogSlice),
+    /// They have been copied for the judge.
+    Copied(Bytes),
+}
+
 /// The result of reading a partition.
 #[derive(Clone, Debug)]
 pub(crate) struct ReadResult {
     pub(crate) head: FetchPartitionHead,
-    pub(crate) records: Option<LogSlice>,
+    pub(crate) records: Option<Records>,
     /// Whether the response must be sent without waiting.
     is_urgent: bool,
     /// Whether the follower does not know this high watermark yet.
@@ -83,9 +95,11 @@ impl ReadResult {
 
     /// The size of the records in bytes.
     pub(crate) fn size_bytes(&self) -> usize {
-        self.records
-            .as_ref()
-            .map_or(0, |records| records.size_bytes)
+        match &self.records {
+            None => 0,
+            Some(Records::Found(slice) | Records::Loaded(slice)) => slice.size_bytes,
+            Some(Records::Copied(bytes)) => bytes.len(),
+        }
     }
 
     /// Returns the result in the form needed by the session.
@@ -623,7 +637,7 @@ impl FetchOperation {
         match read {
             Ok(slice) => {
                 result.is_urgent |= slice.size_bytes > 0 && slice.more_follows;
-                result.records = Some(slice).filter(|slice| slice.size_bytes > 0);
+                result.records = (slice.size_bytes > 0).then_some(Records::Found(slice));
             }
             Err(ReadError::NotInMemory) => result.is_unread = true,
             Err(ReadError::Remote(RemoteError::Downloading)) => result.is_downloading = true,

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use super::{NotHandled, RequestContext, decode, response_writer};
 use crate::accounting::metering::Meter;
 use crate::authorization::access::Access;
-use crate::fetching::reading::{FetchLimits, FetchOperation, Follower, ReadResult};
+use crate::fetching::reading::{FetchLimits, FetchOperation, Follower, ReadResult, Records};
 use crate::fetching::sessions::{
     FetchPosition, FetchTarget, FetchTerms, FetchTopicKey, ReadSummary, SessionRequest,
 };
@@ -134,7 +134,7 @@ pub(crate) fn handle(context: &RequestContext<'_>, body: &Bytes) -> Result<Outco
     operation.note_follower(&broker.replicas);
     operation.allow_for_downloads(|| broker.effective.load().remote_log().fetch_max_wait);
 
-    if operation.is_ready() && !operation.needs_disk() {
+    if operation.is_ready() && operation.load_from_memory() {
         return Ok(Outcome::Now(pending.respond(&mut operation)));
     }
 
@@ -555,15 +555,17 @@ impl PendingResponse {
                 }
             }
 
-            for ReadResult { head, records, .. } in results.by_ref().take(partitions.len()) {
-                encoder.partition_head(
-                    builder.writer(),
-                    head,
-                    records.as_ref().map_or(0, |slice| slice.size_bytes),
-                );
+            for result in results.by_ref().take(partitions.len()) {
+                let head = &result.head;
+                encoder.partition_head(builder.writer(), head, result.size_bytes());
 
-                if let Some(slice) = records {
-                    builder.region(Arc::clone(&slice.file), slice.position, slice.size_bytes);
+                match &result.records {
+                    None => {}
+                    Some(Records::Found(_)) => unreachable!("a response follows the loading"),
+                    Some(Records::Copied(bytes)) => builder.bytes(bytes.clone()),
+                    Some(Records::Loaded(slice)) => {
+                        builder.region(Arc::clone(&slice.file), slice.position, slice.size_bytes);
+                    }
                 }
 
                 encoder.partition_tail(builder.writer(), head);

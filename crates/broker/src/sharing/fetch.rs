@@ -431,7 +431,7 @@ impl ShareFetch {
         };
 
         let log = self.targets[index].share.log();
-        let in_memory = log.try_disk(|| list_in_memory(log, &query));
+        let in_memory = log.try_disk(|| list_judged(log, &query, Waiting::Never));
         let listed = match in_memory.unwrap_or(Err(ReadError::NotInMemory)) {
             // The locks of the other records are running. This partition comes before theirs in the next request.
             Err(ReadError::NotInMemory) if !is_first => None,
@@ -444,7 +444,7 @@ impl ShareFetch {
             return Fetched::Failed(error);
         }
 
-        let (slice, listed) = match listed {
+        let (mut slice, listed) = match listed {
             Some(Ok(listing)) => listing,
             // The start of the log has just moved, and the next look follows it.
             None | Some(Err(ReadError::OutOfRange { .. })) => return Fetched::Nothing,
@@ -480,16 +480,10 @@ impl ShareFetch {
                 .saturating_sub(1)
         };
         let sent = &listed[position_of(first.first_offset)..=position_of(last.last_offset)];
-        let size_bytes = sent.iter().map(|batch| batch.size_bytes).sum();
+        slice.position = sent[0].position;
+        slice.size_bytes = sent.iter().map(|batch| batch.size_bytes).sum();
 
-        Fetched::Records(
-            acquired,
-            LogSlice {
-                position: sent[0].position,
-                size_bytes,
-                ..slice
-            },
-        )
+        Fetched::Records(acquired, slice)
     }
 
     /// Skips a target whose records cannot be read, so that its client does not ask again at once.
@@ -542,9 +536,7 @@ impl ShareFetch {
         let cold_read = ColdRead::new(log.directory(), Fetcher::Consumer, logs, has_idle);
         let read = move || {
             let _reading = log.directory().reading();
-            let (slice, listed) = log.reader().list_batches(&query, Waiting::ForDisk)?;
-            log.reader().load(&slice, query.offset)?;
-            Ok((slice, listed))
+            list_judged(&log, &query, Waiting::ForDisk)
         };
 
         let listed = cold_read.run(&mut self.limits.deadline, read).await;
@@ -559,17 +551,18 @@ impl Drop for ShareFetch {
     }
 }
 
-/// Lists batches if both that and sending them need no disk.
-fn list_in_memory(log: &Partition, query: &BatchQuery) -> Result<Listing, ReadError> {
-    let (slice, listed) = log.reader().list_batches(query, Waiting::Never)?;
-    let is_in_memory = slice.is_recent
-        || listed.is_empty()
-        || slice.file.is_in_memory(slice.position, slice.size_bytes);
-    if is_in_memory {
-        Ok((slice, listed))
-    } else {
-        Err(ReadError::NotInMemory)
-    }
+/// Lists batches that are intact, and ready to be sent.
+fn list_judged(
+    log: &Partition,
+    query: &BatchQuery,
+    waiting: Waiting,
+) -> Result<Listing, ReadError> {
+    let (mut slice, mut listed) = log.reader().list_batches(query, waiting)?;
+    log.reader().judge(&mut slice, waiting)?;
+
+    let end = slice.position + slice.size_bytes as u64;
+    listed.retain(|batch| batch.position < end);
+    Ok((slice, listed))
 }
 
 /// The batches that a window may acquire. Clients keep an entry for each acquired offset, and the placeholder of a

@@ -104,6 +104,24 @@ fn replicas_that_are_all_damaged_in_different_places_repair_each_other() {
 }
 
 #[test]
+fn consumer_gets_no_damaged_batch_and_its_fetch_starts_the_repair() {
+    // A value, the offset of a segment's last batch, and the end of the active segment.
+    for (offset, wound) in [(4, FLIP), (5, Wound::Flip(6)), (9, Wound::Cut(0))] {
+        simulate_one(1, FOUR, async |site| {
+            fill(site, &[]).await;
+            site.wound_at(2, EVENTS, offset, wound);
+            site.write(EVENTS, &["k"]).await;
+
+            let fetched = site.fetch(2, -1, EVENTS, offset, false).await;
+            assert!(fetched.is_err(), "{wound:?}: {fetched:?}");
+
+            wait_for(async || leader(site).await, |leader| *leader != 2).await;
+            assert_whole(site, &[&VALUES[..], &["k"]].concat()).await;
+        });
+    }
+}
+
+#[test]
 fn replica_that_has_lost_its_end_is_not_elected_after_a_clean_shutdown() {
     for wound in [Wound::LostFolder, Wound::LostFile, Wound::Cut(0), FLIP] {
         simulate_one(2, FOUR, async |site| {

@@ -81,7 +81,19 @@ impl Chunk {
             .partition_point(|(base, _)| *base <= offsets.start);
         let end = self.index.partition_point(|(base, _)| *base < offsets.end);
 
-        for entry in first.saturating_sub(1)..end {
+        self.verify_entries(first.saturating_sub(1)..end, waiting)
+    }
+
+    /// Checks that the file still has the downloaded bytes at these positions. Blocks.
+    pub(crate) fn verify_bytes(&self, bytes: Range<u64>) -> io::Result<()> {
+        let first = self.index.partition_point(|(_, at)| *at <= bytes.start);
+        let end = self.index.partition_point(|(_, at)| *at < bytes.end);
+
+        self.verify_entries(first.saturating_sub(1)..end, Waiting::ForDisk)
+    }
+
+    fn verify_entries(&self, entries: Range<usize>, waiting: Waiting) -> io::Result<()> {
+        for entry in entries {
             let bytes = self.bytes_of(entry);
             let size_bytes = (bytes.end - bytes.start) as usize;
             if waiting == Waiting::Never && !self.file.is_in_memory(bytes.start, size_bytes) {

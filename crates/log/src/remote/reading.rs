@@ -9,7 +9,9 @@ use dohle_model::{LeaderEpoch, Offset};
 
 use super::{Chunk, RemoteError, RemoteLog};
 use crate::error::ReadError;
-use crate::log_reader::{LogReader, LogSlice, ReadOptions, read_aborted, record_from_timestamp};
+use crate::log_reader::{
+    LogReader, LogSlice, Origin, ReadOptions, read_aborted, record_from_timestamp,
+};
 use crate::segment::Segment;
 use crate::segment::transaction_index::AbortedTransaction;
 use crate::waiting::Waiting;
@@ -23,7 +25,7 @@ impl LogReader {
     }
 
     /// The error of reading a chunk's file. The bucket has the original, so it says nothing about the log.
-    fn chunk_error(&self, chunk: &Arc<Chunk>, error: io::Error) -> ReadError {
+    pub(crate) fn chunk_error(&self, chunk: &Arc<Chunk>, error: io::Error) -> ReadError {
         if error.kind() != io::ErrorKind::WouldBlock
             && let Ok(remote) = self.remote_log()
         {
@@ -75,6 +77,8 @@ impl LogReader {
                     size_bytes: wanted.size_from(&batch, limit),
                     more_follows: end < wanted.upper_bound,
                     is_recent: false,
+                    offset,
+                    origin: Origin::Chunk(Arc::clone(&chunk)),
                 };
 
                 return Ok(ControlFlow::Break((slice, end)));

@@ -98,6 +98,34 @@ impl Segment {
         Ok(scan)
     }
 
+    /// Returns the position at which the whole and intact batches at the start of `bytes` end. A lookup of `offset` has
+    /// found the first one, and this fails if that is damaged. Blocks.
+    pub(crate) fn judge_range(
+        &self,
+        file: &Arc<dyn DiskFile>,
+        bytes: Range<u64>,
+        offset: Offset,
+    ) -> io::Result<u64> {
+        let mut scan = self.scan_of(Arc::clone(file), bytes.start);
+        scan.walk.read_next(LOOKUP_BYTES);
+        scan.skip_to(bytes.start, offset);
+
+        // Only its predecessor confirms a batch that begins at another offset than the reader expects.
+        let first = scan.walk.header()?;
+        if first.is_some_and(|first| first.base_offset != offset.0) {
+            scan = self.scan_of_before(Arc::clone(file), offset)?;
+            scan.pass_to(bytes.start, offset)?;
+        }
+        if scan.position() != bytes.start {
+            return Err(damage_error(bytes.start, BatchDamage::Header));
+        }
+
+        let first = scan.required_batch()?;
+        scan.advance(&first.ok_or(io::ErrorKind::UnexpectedEof)?);
+        scan.pass_intact_batches(bytes.end)?;
+        Ok(scan.position().min(bytes.end))
+    }
+
     /// Fails unless the batch that has `offset`, or else the first one after it, is intact and in its place. A lookup
     /// takes the offsets in the headers as they are. Blocks.
     pub(crate) fn verify_batch_at(&self, offset: Offset) -> io::Result<()> {
@@ -232,6 +260,40 @@ impl SegmentScan {
             && (header.last_offset() + 1..=offset.0).contains(&next.base_offset)
         {
             self.advance(&header);
+        }
+
+        Ok(())
+    }
+
+    /// Moves to `position`, where the batch for `offset` should be, or past the damage that includes it.
+    fn pass_to(&mut self, position: u64, offset: Offset) -> io::Result<()> {
+        self.pass_batches_before(offset)?;
+
+        while self.position() < position && !self.is_at_end() {
+            match self.intact_batch()? {
+                Some(header) => self.advance(&header),
+                None => drop(self.skip_damage()?),
+            }
+        }
+
+        Ok(())
+    }
+
+    /// Moves past the batches that end before the position `end`, and stops at damage.
+    fn pass_intact_batches(&mut self, end: u64) -> io::Result<()> {
+        while self.position() < end
+            && let Some(header) = self.walk.header()?
+            && self.position() + header.size_bytes() as u64 <= end
+        {
+            // Whole batches of this size fill the buffer, so that few bytes are read twice.
+            let count = (SWEEP_BYTES - LOOKUP_BYTES) / header.size_bytes();
+            self.walk
+                .read_next(count * header.size_bytes() + LOOKUP_BYTES);
+
+            match self.intact_batch()? {
+                Some(header) => self.advance(&header),
+                None => break,
+            }
         }
 
         Ok(())

@@ -3,13 +3,16 @@
 //!
 //! Unlike an entry of the other indexes, one that is missing here would show aborted records to consumers. An entry
 //! that cannot be written therefore stays in memory, and the segment cannot be sealed without it. The format has no
-//! checksum, so one is kept in memory and in `segment-checkpoint`.
+//! checksum, so the memory has one for each block of entries, which every read verifies, and `segment-checkpoint` has
+//! one for the file.
 
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::path::Path;
+use std::sync::Arc;
 
 use bytes::{Buf, BufMut};
+use crc32c::crc32c_append;
 use dohle_model::{Offset, ProducerId};
 use dohle_seams::{Disk, DiskFile, Fault, OpenMode};
 
@@ -18,8 +21,9 @@ use crate::waiting::Waiting;
 
 pub(crate) const ENTRY_BYTES: usize = 34;
 const VERSION: i16 = 0;
-/// The number of entries that are read at once.
-const READ_ENTRIES: usize = 120;
+/// The number of entries that are read and verified at once.
+const BLOCK_ENTRIES: usize = 120;
+const BLOCK_BYTES: usize = BLOCK_ENTRIES * ENTRY_BYTES;
 
 /// An aborted transaction in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,16 +75,22 @@ fn invalid() -> io::Error {
     )
 }
 
+/// [`BLOCK_ENTRIES`] entries of the file, or fewer at its end.
+#[derive(Clone, Copy, Debug)]
+struct Block {
+    /// The CRC-32C of the file up to the end of the block.
+    checksum: u32,
+    /// The offset of the last marker.
+    last_offset: Offset,
+}
+
 /// The entries of one segment, ordered by the offsets of their markers.
 #[derive(Debug, Default)]
 pub(crate) struct TransactionIndex {
     /// The number of entries in the file.
     written: usize,
-    /// The CRC-32C of these entries.
-    checksum: u32,
+    blocks: Vec<Block>,
     unwritten: Vec<AbortedTransaction>,
-    /// The offset of the last marker.
-    last_offset: Option<Offset>,
 }
 
 impl TransactionIndex {
@@ -90,30 +100,19 @@ impl TransactionIndex {
         path: &Path,
         offsets: Range<Offset>,
     ) -> io::Result<Option<Self>> {
+        const STEP_BYTES: usize = 64 * BLOCK_BYTES;
+
         let file = disk.open(path, OpenMode::Read)?;
-        let size = usize::try_from(file.size_bytes()?).unwrap_or(usize::MAX);
-        if !size.is_multiple_of(ENTRY_BYTES) {
-            return Ok(None);
+        let mut index = Self::default();
+        for position in (0..file.size_bytes()?).step_by(STEP_BYTES) {
+            let Ok(entries) = decode_all(&file.read_region(position, STEP_BYTES)?) else {
+                return Ok(None);
+            };
+            index.note_written(&entries);
         }
 
-        let written = size / ENTRY_BYTES;
-        let mut index = Self {
-            written,
-            checksum: checksum_of(&*file, written)?,
-            ..Self::default()
-        };
-
-        if let Some(last) = index.written.checked_sub(1) {
-            match read(&*file, Waiting::ForDisk, last, 1) {
-                Ok(entries) if offsets.contains(&entries[0].last_offset) => {
-                    index.last_offset = Some(entries[0].last_offset);
-                }
-                Err(error) if error.kind() != io::ErrorKind::InvalidData => return Err(error),
-                _ => return Ok(None),
-            }
-        }
-
-        Ok(Some(index))
+        let last = index.last_offset();
+        Ok(last.is_none_or(|it| offsets.contains(&it)).then_some(index))
     }
 
     /// Replaces the file durably with one that has these entries.
@@ -122,29 +121,41 @@ impl TransactionIndex {
         path: &Path,
         entries: &[AbortedTransaction],
     ) -> io::Result<Self> {
-        let mut bytes = Vec::with_capacity(entries.len() * ENTRY_BYTES);
-        for entry in entries {
-            entry.encode(&mut bytes);
-        }
-
         if entries.is_empty() {
             folder.remove_if_there(path)?;
         } else {
-            folder.disk.replace_file(path, &bytes)?;
+            folder.disk.replace_file(path, &encode_all(entries))?;
         }
 
-        let last_offset = entries.last().map(|last| last.last_offset);
-        Ok(Self {
-            written: entries.len(),
-            checksum: crc32c::crc32c(&bytes),
-            unwritten: Vec::new(),
-            last_offset,
-        })
+        let mut index = Self::default();
+        index.note_written(entries);
+        Ok(index)
+    }
+
+    /// Notes entries that the file has gained.
+    fn note_written(&mut self, mut entries: &[AbortedTransaction]) {
+        while !entries.is_empty() {
+            let filled = self.written % BLOCK_ENTRIES;
+            let (added, rest) = entries.split_at(entries.len().min(BLOCK_ENTRIES - filled));
+            let block = Block {
+                checksum: crc32c_append(self.checksum(), &encode_all(added)),
+                last_offset: added[added.len() - 1].last_offset,
+            };
+
+            self.blocks.truncate(self.written / BLOCK_ENTRIES);
+            self.blocks.push(block);
+            self.written += added.len();
+            entries = rest;
+        }
     }
 
     /// Returns the checksum of the entries in the file, which is 0 if there are none.
     pub(crate) fn checksum(&self) -> u32 {
-        self.checksum
+        self.checksum_before(self.blocks.len())
+    }
+
+    fn checksum_before(&self, block: usize) -> u32 {
+        self.blocks[..block].last().map_or(0, |it| it.checksum)
     }
 
     /// Whether the file still has the entries that were written to it.
@@ -153,18 +164,20 @@ impl TransactionIndex {
             return Ok(true);
         }
 
-        let file = disk.open(path, OpenMode::Read);
-        match file.and_then(|file| checksum_of(&*file, self.written)) {
-            Ok(checksum) => Ok(checksum == self.checksum),
+        let read_all = |file: Arc<dyn DiskFile>| {
+            (0..self.blocks.len())
+                .try_for_each(|block| self.read(&*file, Waiting::ForDisk, block).map(drop))
+        };
+
+        match disk.open(path, OpenMode::Read).and_then(read_all) {
             Err(error) if Fault::of(&error) == Fault::Shortage => Err(error),
-            Err(_) => Ok(false),
+            read => Ok(read.is_ok()),
         }
     }
 
     /// Adds a transaction whose marker comes after all others.
     pub(crate) fn add(&mut self, transaction: AbortedTransaction) {
         self.unwritten.push(transaction);
-        self.last_offset = Some(transaction.last_offset);
     }
 
     /// Writes the unwritten entries. If that fails, they are kept.
@@ -173,57 +186,54 @@ impl TransactionIndex {
             return Ok(());
         }
 
-        let mut bytes = Vec::with_capacity(self.unwritten.len() * ENTRY_BYTES);
-        for entry in &self.unwritten {
-            entry.encode(&mut bytes);
-        }
-
+        let bytes = encode_all(&self.unwritten);
         let file = disk.open(path, OpenMode::CreateOrOpen)?;
         file.write_vectored_at(&[IoSlice::new(&bytes)], (self.written * ENTRY_BYTES) as u64)?;
-        self.written += self.unwritten.len();
-        self.checksum = crc32c::crc32c_append(self.checksum, &bytes);
-        self.unwritten.clear();
 
+        let written = std::mem::take(&mut self.unwritten);
+        self.note_written(&written);
         Ok(())
     }
 
     /// Removes the transactions whose markers are at or after `end`.
     pub(crate) fn truncate(&mut self, disk: &dyn Disk, path: &Path, end: Offset) -> io::Result<()> {
-        if self.last_offset.is_none_or(|last| last < end) {
+        self.unwritten.retain(|entry| entry.last_offset < end);
+
+        let block = self.first_block_from(end);
+        if block == self.blocks.len() {
             return Ok(());
         }
 
-        self.unwritten.retain(|entry| entry.last_offset < end);
-
-        let mut last_written = None;
-        if self.written > 0 {
-            let file = disk.open(path, OpenMode::ReadWrite)?;
-            self.written = self.first_from(&*file, Waiting::ForDisk, end)?;
-            file.set_size((self.written * ENTRY_BYTES) as u64)?;
-            self.checksum = checksum_of(&*file, self.written)?;
-
-            if let Some(last) = self.written.checked_sub(1) {
-                last_written = Some(read(&*file, Waiting::ForDisk, last, 1)?[0].last_offset);
+        let file = disk.open(path, OpenMode::ReadWrite)?;
+        let mut kept = match self.read(&*file, Waiting::ForDisk, block) {
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                // The block keeps its checksum, and so stays damaged until a check rebuilds the index.
+                self.blocks.truncate(block + 1);
+                self.blocks[block].last_offset = end.plus(-1);
+                self.written = self.written.min((block + 1) * BLOCK_ENTRIES);
+                return Ok(());
             }
-        }
+            entries => entries?,
+        };
 
-        self.last_offset = self
-            .unwritten
-            .last()
-            .map(|entry| entry.last_offset)
-            .or(last_written);
+        kept.retain(|entry| entry.last_offset < end);
+        file.set_size((block * BLOCK_BYTES + kept.len() * ENTRY_BYTES) as u64)?;
 
+        self.blocks.truncate(block);
+        self.written = block * BLOCK_ENTRIES;
+        self.note_written(&kept);
         Ok(())
     }
 
     /// Returns the offset of the last marker.
     pub(crate) fn last_offset(&self) -> Option<Offset> {
-        self.last_offset
+        let unwritten = self.unwritten.last().map(|entry| entry.last_offset);
+        unwritten.or_else(|| self.blocks.last().map(|block| block.last_offset))
     }
 
     /// Whether there is a transaction that ends at or after `offset`.
     pub(crate) fn reaches(&self, offset: Offset) -> bool {
-        self.last_offset.is_some_and(|last| last >= offset)
+        self.last_offset().is_some_and(|last| last >= offset)
     }
 
     /// Adds the transactions with records in `range` to `found`. Returns true if no later segment has any, because all
@@ -236,84 +246,70 @@ impl TransactionIndex {
         waiting: Waiting,
         found: &mut Vec<AbortedTransaction>,
     ) -> io::Result<bool> {
-        if !self.reaches(range.start) {
-            return Ok(false);
-        }
-
         // Returns whether the search can end: no later entry belongs to a transaction that began before the range ends.
         let mut collect = |entry: &AbortedTransaction| {
             if entry.overlaps(range) {
                 found.push(*entry);
             }
-            entry.last_stable_offset >= range.end
+            entry.last_offset >= range.start && entry.last_stable_offset >= range.end
         };
 
-        if self.written > 0 {
+        let blocks = self.first_block_from(range.start)..self.blocks.len();
+        if !blocks.is_empty() {
             let file = disk.open(path, OpenMode::Read)?;
-            let mut at = self.first_from(&*file, waiting, range.start)?;
-            while at < self.written {
-                let entries = read(&*file, waiting, at, READ_ENTRIES.min(self.written - at))?;
-                if entries.iter().any(&mut collect) {
+            for block in blocks {
+                if self.read(&*file, waiting, block)?.iter().any(&mut collect) {
                     return Ok(true);
                 }
-                at += entries.len();
             }
         }
 
         Ok(self.unwritten.iter().any(collect))
     }
 
-    /// Returns the position of the first written entry whose marker is at or after `offset`.
-    fn first_from(
+    /// Returns the first block with a marker at or after `offset`, or else the number of blocks.
+    fn first_block_from(&self, offset: Offset) -> usize {
+        self.blocks
+            .partition_point(|block| block.last_offset < offset)
+    }
+
+    /// Reads the entries of a block, and verifies them.
+    fn read(
         &self,
         file: &dyn DiskFile,
         waiting: Waiting,
-        offset: Offset,
-    ) -> io::Result<usize> {
-        let mut low = 0;
-        let mut high = self.written;
-        while low < high {
-            let middle = low + (high - low) / 2;
-            if read(file, waiting, middle, 1)?[0].last_offset < offset {
-                low = middle + 1;
-            } else {
-                high = middle;
-            }
+        block: usize,
+    ) -> io::Result<Vec<AbortedTransaction>> {
+        let count = BLOCK_ENTRIES.min(self.written - block * BLOCK_ENTRIES);
+        let mut bytes = vec![0; count * ENTRY_BYTES];
+        let read = waiting.read_at(file, &mut bytes, (block * BLOCK_BYTES) as u64)?;
+
+        let checksum = crc32c_append(self.checksum_before(block), &bytes[..read]);
+        if checksum != self.blocks[block].checksum {
+            return Err(invalid());
         }
 
-        Ok(low)
+        decode_all(&bytes)
     }
 }
 
-/// Returns the checksum of the first `count` entries, as far as the file has them.
-fn checksum_of(file: &dyn DiskFile, count: usize) -> io::Result<u32> {
-    const STEP_BYTES: usize = 256 * 1024;
-
-    let size_bytes = count * ENTRY_BYTES;
-    let mut checksum = 0;
-    for position in (0..size_bytes).step_by(STEP_BYTES) {
-        let bytes = file.read_region(position as u64, STEP_BYTES.min(size_bytes - position))?;
-        checksum = crc32c::crc32c_append(checksum, &bytes);
-    }
-
-    Ok(checksum)
-}
-
-/// Reads `count` entries, at least one.
-fn read(
-    file: &dyn DiskFile,
-    waiting: Waiting,
-    at: usize,
-    count: usize,
-) -> io::Result<Vec<AbortedTransaction>> {
-    let mut bytes = vec![0; count * ENTRY_BYTES];
-    if waiting.read_at(file, &mut bytes, (at * ENTRY_BYTES) as u64)? < bytes.len() {
-        return Err(invalid());
+fn encode_all(entries: &[AbortedTransaction]) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(entries.len() * ENTRY_BYTES);
+    for entry in entries {
+        entry.encode(&mut bytes);
     }
 
     bytes
-        .chunks_exact(ENTRY_BYTES)
-        .map(AbortedTransaction::decode)
+}
+
+fn decode_all(bytes: &[u8]) -> io::Result<Vec<AbortedTransaction>> {
+    let (entries, []) = bytes.as_chunks::<ENTRY_BYTES>() else {
+        return Err(invalid());
+    };
+
+    entries
+        .iter()
+        .map(|entry| AbortedTransaction::decode(entry))
         .collect()
 }
 
@@ -329,6 +325,25 @@ mod tests {
             first_offset: Offset(first),
             last_offset: Offset(last),
             last_stable_offset: Offset(stable),
+        }
+    }
+
+    #[test]
+    fn no_flipped_bit_is_read_or_hidden_by_a_truncation() {
+        let path = Path::new("/index");
+        for position in (0..300 * ENTRY_BYTES).step_by(101) {
+            let disk = SimulatedDisk::new(1);
+            let mut index = TransactionIndex::default();
+            (0..300).for_each(|n| index.add(transaction(n * 2, n * 2 + 1, n * 2 + 2)));
+            index.write(&*disk, path).unwrap();
+
+            disk.flip_bit(path, position);
+            index.truncate(&*disk, path, Offset(598)).unwrap();
+
+            let all = Offset(0)..Offset(600);
+            let found = index.find(&*disk, path, &all, Waiting::ForDisk, &mut Vec::new());
+            assert_eq!(found.unwrap_err().kind(), io::ErrorKind::InvalidData);
+            assert!(!index.is_intact(&*disk, path).unwrap());
         }
     }
 

@@ -16,6 +16,7 @@ mod reading;
 mod recovery;
 mod repair;
 mod retention;
+mod sending;
 mod sequence_repair;
 mod support;
 mod tiering;

@@ -4,15 +4,16 @@
     reason = "this module implements the abstractions of the operating system"
 )]
 
-use std::ffi::{c_int, c_uint};
+use std::ffi::{c_int, c_long, c_uint};
 use std::fs::File;
 use std::io::{self, IoSlice, IoSliceMut};
 use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::os::unix::fs::FileExt;
+use std::path::Path;
 
-use rustix::fs::{Advice, FallocateFlags, OFlags};
+use rustix::fs::{Advice, FallocateFlags, FsWord, OFlags};
 use rustix::io::{Errno, ReadWriteFlags, retry_on_intr};
 use rustix::net::{SendAncillaryBuffer, SendFlags};
 use rustix::process::Signal;
@@ -20,12 +21,15 @@ use rustix::rand::GetRandomFlags;
 
 const SYNC_FILE_RANGE_WRITE: c_uint = 2;
 const SYNC_FILE_RANGE_WAIT_AFTER: c_uint = 4;
+/// The number of the call `cachestat`, which the C library does not wrap.
+const SYS_CACHESTAT: c_long = 451;
 
-// SAFETY: The signature is that of `fcntl.h`. The function takes no pointer, and changes neither the content of a file
-// nor a descriptor. rustix has no call for it.
+// SAFETY: The signatures are those of `fcntl.h` and `unistd.h`. `sync_file_range` takes no pointer, and changes neither
+// the content of a file nor a descriptor. rustix has neither call.
 #[expect(unsafe_code, reason = "calls the C library")]
 unsafe extern "C" {
     safe fn sync_file_range(file: c_int, position: i64, size_bytes: i64, flags: c_uint) -> c_int;
+    fn syscall(number: c_long, ...) -> c_long;
 }
 
 #[inline]
@@ -52,13 +56,45 @@ pub(super) fn may_be_cached(file: &File, position: u64) -> bool {
     );
 
     // Other errors do not mean that the data is not cached: the file system may not support this.
-    !matches!(read, Err(Errno::AGAIN))
+    !matches!(read, Ok(0) | Err(Errno::AGAIN))
+}
+
+#[inline]
+#[expect(unsafe_code, reason = "calls the C library")]
+pub(super) fn is_all_cached(file: &File, position: u64, size_bytes: NonZeroU64) -> Option<bool> {
+    let range = [position, size_bytes.get()];
+    let mut counts = [0_u64; 5];
+
+    // SAFETY: The kernel reads two numbers from `range`, and writes five to `counts`.
+    let status = unsafe {
+        syscall(
+            SYS_CACHESTAT,
+            c_long::from(file.as_raw_fd()),
+            range.as_ptr(),
+            counts.as_mut_ptr(),
+            c_long::default(),
+        )
+    };
+
+    let page_bytes = rustix::param::page_size() as u64;
+    let pages = (position + size_bytes.get()).div_ceil(page_bytes) - position / page_bytes;
+    let [cached, ..] = counts;
+
+    // overlayfs and ZFS keep their pages elsewhere, and always report none.
+    (status == 0 && cached > 0).then_some(cached >= pages)
 }
 
 pub(super) fn bypass_cache(file: &File, is_bypassed: bool) -> io::Result<()> {
     let mut flags = rustix::fs::fcntl_getfl(file)?;
     flags.set(OFlags::DIRECT, is_bypassed);
     Ok(rustix::fs::fcntl_setfl(file, flags)?)
+}
+
+pub(super) fn limits_inodes(path: &Path) -> bool {
+    const EXT4: FsWord = 0xEF53;
+    const XFS: FsWord = 0x5846_5342;
+
+    rustix::fs::statfs(path).is_ok_and(|it| matches!(it.f_type, EXT4 | XFS))
 }
 
 pub(super) fn reserve(file: &File, position: u64, size_bytes: u64) -> io::Result<()> {

@@ -6,9 +6,11 @@
 
 use std::fs::File;
 use std::io::{self, IoSlice, Read};
+use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::fd::BorrowedFd;
 use std::os::unix::fs::FileExt;
+use std::path::Path;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI32, Ordering};
 
@@ -20,6 +22,14 @@ pub(super) fn read_cached(file: &File, buffer: &mut [u8], position: u64) -> io::
 
 pub(super) fn may_be_cached(_: &File, _: u64) -> bool {
     true
+}
+
+pub(super) fn is_all_cached(_: &File, _: u64, _: NonZeroU64) -> Option<bool> {
+    None
+}
+
+pub(super) fn limits_inodes(_: &Path) -> bool {
+    false
 }
 
 pub(super) fn bypass_cache(_: &File, is_bypassed: bool) -> io::Result<()> {

@@ -1,17 +1,21 @@
-//! Loads the records of a fetch that are not in memory, on the threads of their log directories.
+//! Makes the records of a fetch ready to be sent. What needs a disk happens on the threads of its log directory.
 
 use std::sync::Arc;
 
-use dohle_model::Offset;
+use dohle_log::{ReadError, Waiting};
 use dohle_replication::{Fetcher, HostedDirectory, Partition};
 
-use super::{FetchOperation, ReadResult};
+use super::{FetchOperation, ReadResult, Records};
 use crate::fetching::cold_read::ColdRead;
 
+/// The size of the judged copies that a response keeps. Further records are read again when the connection has room.
+const COPIED_BYTES_MAX: usize = 256 * 1024;
+
 impl FetchOperation {
-    /// Whether a disk must be read before a response can be sent without waiting.
-    pub(crate) fn needs_disk(&self) -> bool {
-        self.next_disk(&[]).is_some()
+    /// Loads the records that need no disk, and returns whether these are all.
+    pub(crate) fn load_from_memory(&mut self) -> bool {
+        self.load_where(None);
+        !self.results.iter().any(ReadResult::needs_disk)
     }
 
     /// Reads and loads what needs a disk. Each disk is read once: memory may be too short to keep everything until the
@@ -24,7 +28,9 @@ impl FetchOperation {
         };
 
         let mut read = Vec::new();
-        while let Some(directory) = self.next_disk(&read) {
+        while !self.load_from_memory()
+            && let Some(directory) = self.next_disk(&read)
+        {
             let cold_read = ColdRead::new(
                 &directory,
                 fetcher,
@@ -57,8 +63,7 @@ impl FetchOperation {
                 .any(|known| Arc::ptr_eq(known, partition.directory()))
         };
 
-        let next = results
-            .find(|(partition, result)| !is_read(partition) && needs_disk(partition, result));
+        let next = results.find(|(partition, result)| !is_read(partition) && result.needs_disk());
         next.map(|(partition, _)| Arc::clone(partition.directory()))
     }
 
@@ -68,38 +73,67 @@ impl FetchOperation {
             self.read(Some(directory));
         }
 
-        for index in 0..self.results.len() {
-            let partition = self.partitions[index]
-                .as_ref()
-                .filter(|it| Arc::ptr_eq(it.directory(), directory));
-            let (Some(partition), Some(slice)) = (partition, &self.results[index].records) else {
-                continue;
+        self.load_where(Some(directory));
+        self
+    }
+
+    /// Loads the records in `directory`, or without one those that need no disk.
+    fn load_where(&mut self, directory: Option<&Arc<HostedDirectory>>) {
+        let is_follower = self.limits.follower.is_some();
+        let mut copied_bytes = 0;
+
+        let targets = self.context.targets.iter().zip(&self.partitions);
+        for ((target, partition), result) in targets.zip(&mut self.results) {
+            let Some(partition) = partition else { continue };
+            let mut slice = match result.records.take() {
+                Some(Records::Found(slice)) => slice,
+                other => {
+                    result.records = other;
+                    continue;
+                }
             };
 
-            let _reading = directory.reading();
+            let reader = partition.reader();
+            let mut load = |waiting| {
+                if is_follower {
+                    reader.load(&slice, waiting).map(|()| None)
+                } else {
+                    reader.judge(&mut slice, waiting)
+                }
+            };
 
-            // Recent records are only likely to be in memory, and the check of a region leaves out its start.
-            if !slice.is_recent && slice.file.is_in_memory(slice.position, slice.size_bytes) {
-                continue;
-            }
+            let loaded = match directory {
+                None => partition.try_disk(|| load(Waiting::Never)),
+                Some(directory) => Arc::ptr_eq(directory, partition.directory()).then(|| {
+                    let _reading = directory.reading();
+                    load(Waiting::ForDisk)
+                }),
+            };
 
-            let target = &self.context.targets[index];
-            let offset = Offset(target.position.offset);
-            if let Err(error) = partition.reader().load(slice, offset) {
-                let error = partition.read_error(error).error_code();
-                self.results[index] = ReadResult::failed(target.partition, error, true);
-                self.is_urgent = true;
-            }
+            result.records = match loaded {
+                Some(Ok(Some(copy))) if copied_bytes < COPIED_BYTES_MAX => {
+                    copied_bytes += copy.len();
+                    Some(Records::Copied(copy.into()))
+                }
+                Some(Ok(_)) => Some(Records::Loaded(slice)),
+                None => Some(Records::Found(slice)),
+                Some(Err(ReadError::NotInMemory)) if directory.is_none() => {
+                    Some(Records::Found(slice))
+                }
+                Some(Err(error)) => {
+                    let error = partition.read_error(error).error_code();
+                    *result = ReadResult::failed(target.partition, error, true);
+                    self.is_urgent = true;
+                    None
+                }
+            };
         }
-
-        self
     }
 }
 
-/// Whether the records have not been found yet, or sending them would wait for the disk.
-fn needs_disk(partition: &Partition, result: &ReadResult) -> bool {
-    let Some(slice) = result.records.as_ref().filter(|slice| !slice.is_recent) else {
-        return result.is_unread;
-    };
-    partition.try_disk(|| slice.file.is_in_memory(slice.position, slice.size_bytes)) != Some(true)
+impl ReadResult {
+    /// Whether the records have not been found yet, or are not ready to be sent.
+    fn needs_disk(&self) -> bool {
+        self.is_unread || matches!(self.records, Some(Records::Found(_)))
+    }
 }
