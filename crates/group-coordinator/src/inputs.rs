@@ -20,6 +20,7 @@ use dohle_protocol::messages::{
 };
 use dohle_protocol::mirrors::Truncations;
 
+use crate::OffsetsBackup;
 use crate::classic::join::Join;
 use crate::classic::member::Member;
 use crate::classic::sync::Sync;
@@ -71,7 +72,7 @@ pub(crate) enum GroupRequest {
     /// Reports new truncations of partitions by mirrors.
     Truncated(Arc<Truncations>, Responder<()>),
     Fetch(Fetch, Responder<OffsetFetchResponseGroup>),
-    BackUpOffsets(Responder<Bytes>),
+    BackUpOffsets(Responder<OffsetsBackup>),
     DeleteOffsets(OffsetDeleteRequest, Responder<OffsetDeleteResponse>),
     DeleteGroup(String, Responder<ErrorCode>),
     List {

@@ -60,7 +60,7 @@ pub use cluster_view::{
 pub use config::{GroupCoordinatorConfig, GroupSettings, MigrationPolicy, StreamsSettings};
 pub use consumer::assignors::Assignor;
 pub use error::GroupError;
-pub use offsets::backup::{SavedOffset, SavedOffsets};
+pub use offsets::backup::{OffsetsBackup, SavedOffset, SavedOffsets};
 pub use rebalances::RebalanceHistory;
 pub use service::{GroupCoordinator, RequestInfo};
 pub use share::persister::{InitialPosition, SharePersister};

@@ -17,7 +17,6 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
-use bytes::Bytes;
 use dohle_coordinator_runtime::{
     CoordinatorError, CoordinatorRuntime, PartitionLogs, ReplyFuture, Responder, RuntimeConfig,
     partition_for,
@@ -25,6 +24,7 @@ use dohle_coordinator_runtime::{
 use dohle_seams::{Environment, Randomness};
 use tokio::runtime::Handle;
 
+use crate::OffsetsBackup;
 use crate::cluster_view::{ClusterView, TopicFilter};
 use crate::config::GroupCoordinatorConfig;
 use crate::error::GroupError;
@@ -154,11 +154,11 @@ impl GroupCoordinator {
         self.0.runtime.is_active(partition)
     }
 
-    /// The committed offsets in a partition, encoded as [`SavedOffsets`](crate::SavedOffsets).
+    /// The offsets of the groups in a partition.
     ///
     /// # Errors
     /// If this broker has not loaded the partition, or its records are not committed in time.
-    pub async fn back_up_offsets(&self, partition: i32) -> Result<Bytes, CoordinatorError> {
+    pub async fn back_up_offsets(&self, partition: i32) -> Result<OffsetsBackup, CoordinatorError> {
         self.0
             .runtime
             .request(partition, GroupRequest::BackUpOffsets)

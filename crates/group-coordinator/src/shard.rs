@@ -408,7 +408,7 @@ impl ShardState {
                     .reply(responder, offsets.fetch(groups, context.cluster, fetch));
             }
             GroupRequest::BackUpOffsets(responder) => {
-                context.effects.reply(responder, offsets.backup())
+                context.effects.reply(responder, offsets.backup(groups))
             }
             GroupRequest::DeleteOffsets(request, responder) => {
                 let response = offsets.delete_offsets(groups, request, context.effects);

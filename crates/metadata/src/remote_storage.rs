@@ -18,6 +18,7 @@ pub const REMOTE_STORAGE_RESOURCE: ConfigResource =
     ConfigResource::Broker(Some(BrokerId(i32::MAX - 2)));
 const CLAIM: &str = "bucket.claim";
 const NEW_BUCKET: &str = "bucket.new";
+const FORMER_DEFAULT: &str = "former.";
 const DELETED: &str = "deleted.";
 const DELETED_UNTIERED: &str = "deleted.local.";
 const DELETED_TIERED: &str = "deleted.tiered.";
@@ -71,6 +72,15 @@ impl BucketClaim {
 #[must_use]
 pub fn new_bucket_record(is_new: bool) -> MetadataRecord {
     record(NEW_BUCKET.to_owned(), Some(is_new.to_string()))
+}
+
+/// The record by which a backup notes the default of a broker property, which may only be in the broker's file.
+#[must_use]
+pub fn former_default_record(property: &str, value: i64) -> MetadataRecord {
+    record(
+        format!("{FORMER_DEFAULT}{property}"),
+        Some(value.to_string()),
+    )
 }
 
 fn record(name: String, value: Option<String>) -> MetadataRecord {
@@ -129,6 +139,13 @@ impl Image {
             || self
                 .brokers()
                 .any(|broker| broker.features.contains_key(REMOTE_STORAGE.0))
+    }
+
+    /// What [`former_default_record`] has noted in a backup.
+    #[must_use]
+    pub fn former_default(&self, property: &str) -> Option<i64> {
+        let noted = self.bucket_setting(&format!("{FORMER_DEFAULT}{property}"))?;
+        noted.parse().ok()
     }
 
     /// What [`new_bucket_record`] has noted last.

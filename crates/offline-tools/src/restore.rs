@@ -34,6 +34,9 @@ pub use self::plan::Plan;
 pub use self::source::Source;
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
+const SHARE_STATE_TOPIC: &str = "__share_group_state";
+/// The topics whose records a restore writes, to a single broker.
+const WRITTEN_TOPICS: [&str; 2] = [OFFSETS_TOPIC, SHARE_STATE_TOPIC];
 /// The number of requests to the bucket at a time.
 const REQUESTS_MAX: usize = 16;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);

@@ -75,7 +75,8 @@ impl SharePartitionKey {
     }
 
     /// The partition of `__share_group_state` that stores this share partition. `partition_count` must be positive.
-    pub(crate) fn state_partition(&self, partition_count: i32) -> i32 {
+    #[must_use]
+    pub fn state_partition(&self, partition_count: i32) -> i32 {
         self.hash % partition_count
     }
 }

@@ -41,5 +41,6 @@ pub use operations::{
     UNINITIALIZED_DELIVERY_COMPLETE_COUNT, UNINITIALIZED_START_OFFSET,
 };
 pub use position::reconcile;
+pub use records::restored_record;
 pub use service::{ShareCoordinator, StateFuture};
 pub use shard::TopicView;

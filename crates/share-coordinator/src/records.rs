@@ -11,7 +11,8 @@ use dohle_protocol::records::share::{
 use dohle_protocol::{DecodeError, Message, Reader, Writer};
 
 use crate::batches::StateBatches;
-use crate::{SharePartitionKey, StateBatch};
+use crate::state::StoredState;
+use crate::{InitialState, SharePartitionKey, StateBatch};
 
 /// The version of all keys and values.
 const VERSION: i16 = 0;
@@ -76,6 +77,22 @@ pub(crate) enum RecordValue {
 pub(crate) struct ShareRecord {
     pub(crate) key: SharePartitionKey,
     pub(crate) value: RecordValue,
+}
+
+/// The key and the value of the record that gives a share partition of a new cluster its start offset, or -1.
+#[must_use]
+pub fn restored_record(key: SharePartitionKey, start_offset: i64, now_ms: i64) -> (Bytes, Bytes) {
+    let state = InitialState {
+        state_epoch: 0,
+        start_offset,
+        offsets_epoch: None,
+    };
+    let value = RecordValue::Snapshot(StoredState::initial_snapshot(None, state, None, now_ms));
+
+    let mut key_bytes = Writer::new();
+    let mut value_bytes = Writer::new();
+    ShareRecord { key, value }.encode(&mut key_bytes, &mut value_bytes);
+    (key_bytes.into_bytes(), value_bytes.into_bytes())
 }
 
 impl ShareRecord {

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use dohle_bucket::Version;
 use tokio::time::Instant;
 
-pub use self::metadata::{decode_metadata, encode_metadata};
+pub use self::metadata::{decode_metadata, encode_metadata, retention_defaults};
 pub use self::survey::{PartitionSurvey, SurveyOptions};
 use crate::encoding::{Decoder, Encoder, seal, unseal};
 use crate::error::TieringError;

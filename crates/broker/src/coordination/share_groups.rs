@@ -5,22 +5,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dohle_group_coordinator::{GroupCoordinator, GroupError, InitialPosition, SharePersister};
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use dohle_config::{OffsetReset, ServerConfig, ShareGroupConfig};
+use dohle_group_coordinator::{
+    GroupCoordinator, GroupError, InitialPosition, OffsetsBackup, SharePersister,
+};
 use dohle_metadata::Image;
 use dohle_model::{LeaderEpoch, PartitionIndex, TopicId};
-use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup as RequestedGroup;
 use dohle_protocol::messages::describe_share_group_offsets_response::{
     DescribeShareGroupOffsetsResponseGroup as DescribedGroup,
     DescribeShareGroupOffsetsResponsePartition as DescribedPartition,
     DescribeShareGroupOffsetsResponseTopic as DescribedTopic,
 };
+use dohle_protocol::{ErrorCode, Writer};
 use dohle_share_coordinator::{
-    InitialState, SharePartitionKey, ShareStateError, StateSummary,
+    InitialState, SharePartitionKey, ShareStateError, StateSummary, StateUpdate,
     UNINITIALIZED_DELIVERY_COMPLETE_COUNT, UNINITIALIZED_START_OFFSET,
 };
+use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
+use crate::coordination::lag::leader_epochs::Leadership;
 use crate::coordination::lag::share_states::{self, NO_END_OFFSET};
 use crate::coordination::lag::{self, LagMonitor, leader_epochs};
 use crate::coordination::share_state::LEASE;
@@ -32,7 +39,11 @@ type Partition = (TopicId, PartitionIndex);
 
 /// The stored states, as the group coordinator uses them.
 #[derive(Clone, Debug)]
-pub(crate) struct ShareGroupStates(pub(crate) Arc<LagMonitor>);
+pub(crate) struct ShareGroupStates {
+    pub(crate) monitor: Arc<LagMonitor>,
+    pub(crate) image: Arc<ArcSwap<Image>>,
+    pub(crate) effective: Arc<ArcSwap<ServerConfig>>,
+}
 
 /// A change returns once no leader relies on the earlier state. The group stays locked until then.
 impl SharePersister for ShareGroupStates {
@@ -45,17 +56,32 @@ impl SharePersister for ShareGroupStates {
     ) -> Result<(), GroupError> {
         let key = SharePartitionKey::new(Arc::clone(group_id), topic_id, partition);
         let earlier = self
-            .0
+            .monitor
             .share_state
             .read_summary(&key)
             .await
             .map_err(group_error)?;
 
-        self.0
+        self.monitor
             .share_state
             .initialize(&key, initial_state(state_epoch, position, &earlier))
             .await
             .map_err(group_error)?;
+
+        // An initialization cannot store an untouched start offset, so this is the write that the leader would make.
+        if let InitialPosition::KeptOrLatest {
+            offset,
+            leader_epoch,
+        } = position
+            && earlier.start_offset == UNINITIALIZED_START_OFFSET
+        {
+            let update = StateUpdate {
+                start_offset: offset,
+                ..StateUpdate::empty(state_epoch, leader_epoch, None)
+            };
+            let written = self.monitor.share_state.write(&key, update).await;
+            written.map_err(group_error)?;
+        }
 
         if earlier != StateSummary::UNINITIALIZED {
             self.outlast_leases().await;
@@ -74,7 +100,7 @@ impl SharePersister for ShareGroupStates {
         (topic_id, partition): Partition,
     ) -> Result<i32, GroupError> {
         let key = SharePartitionKey::new(Arc::clone(group_id), topic_id, partition);
-        self.0
+        self.monitor
             .share_state
             .read_summary(&key)
             .await
@@ -88,7 +114,7 @@ impl SharePersister for ShareGroupStates {
         (topic_id, partition): Partition,
     ) -> Result<(i64, i32), GroupError> {
         let key = SharePartitionKey::new(Arc::clone(group_id), topic_id, partition);
-        let summary = self.0.share_state.read_summary(&key).await;
+        let summary = self.monitor.share_state.read_summary(&key).await;
         let summary = summary.map_err(group_error)?;
 
         // A worker that has only waited at a mirror must not keep the source's offsets out.
@@ -105,11 +131,33 @@ impl SharePersister for ShareGroupStates {
         &self,
         partitions: &[Partition],
     ) -> BTreeMap<Partition, Result<LeaderEpoch, GroupError>> {
-        let epochs = leader_epochs::ask(&self.0, partitions).await;
-        epochs
-            .into_iter()
-            .map(|(partition, epoch)| (partition, epoch.map_err(GroupError::from)))
-            .collect()
+        let answers = leader_epochs::ask(&self.monitor, partitions).await;
+        let epoch = |(partition, answer): (_, Result<Leadership, _>)| {
+            let epoch = answer.map(|it| it.leader_epoch);
+            (partition, epoch.map_err(GroupError::from))
+        };
+
+        answers.into_iter().map(epoch).collect()
+    }
+
+    async fn latest_offsets(
+        &self,
+        group_id: &str,
+        partitions: &[Partition],
+    ) -> BTreeMap<Partition, (i64, LeaderEpoch)> {
+        let overrides = self.image.load().group_overrides(group_id);
+        let config = ShareGroupConfig::resolve(&self.effective.load(), &overrides);
+        if config.auto_offset_reset != OffsetReset::Latest {
+            return BTreeMap::new();
+        }
+
+        let answers = leader_epochs::ask(&self.monitor, partitions).await;
+        let latest = |(partition, answer): (_, Result<Leadership, _>)| {
+            let answer = answer.ok()?;
+            Some((partition, (answer.end_offset?, answer.leader_epoch)))
+        };
+
+        answers.into_iter().filter_map(latest).collect()
     }
 
     async fn delete_state(
@@ -117,7 +165,7 @@ impl SharePersister for ShareGroupStates {
         group_id: &Arc<str>,
         (topic_id, partition): Partition,
     ) -> Result<(), GroupError> {
-        self.0
+        self.monitor
             .share_state
             .delete(&SharePartitionKey::new(
                 Arc::clone(group_id),
@@ -140,9 +188,15 @@ fn initial_state(
 ) -> InitialState {
     let (start_offset, offsets_epoch) = match position {
         // The epoch stays, too, so that the leader still notices a loss of records.
-        InitialPosition::KeptOr(_) if earlier.start_offset != UNINITIALIZED_START_OFFSET => {
+        InitialPosition::KeptOr(_) | InitialPosition::KeptOrLatest { .. }
+            if earlier.start_offset != UNINITIALIZED_START_OFFSET =>
+        {
             (earlier.start_offset, earlier.offsets_epoch)
         }
+        InitialPosition::KeptOrLatest { leader_epoch, .. } => (
+            UNINITIALIZED_START_OFFSET,
+            Some(leader_epoch).max(earlier.offsets_epoch),
+        ),
         InitialPosition::KeptOr(offset)
         | InitialPosition::Reset {
             offset,
@@ -169,6 +223,34 @@ fn group_error(error: ShareStateError) -> GroupError {
     }
 }
 
+/// Completes a backup with the start offsets of its share groups, and encodes it.
+pub(crate) async fn encode_backup(
+    monitor: &LagMonitor,
+    OffsetsBackup { committed, shared }: OffsetsBackup,
+) -> Result<Bytes, ShareStateError> {
+    let mut writer = Writer::new();
+    for mut topic in shared {
+        let keys = Vec::from_iter(topic.partitions.iter().map(|it| {
+            let index = PartitionIndex(it.partition);
+            SharePartitionKey::new(&*topic.group_id, TopicId(it.topic_id), index)
+        }));
+
+        // A restore lowers the offsets of lost records, so the leaders need not be asked.
+        let reads = Vec::from_iter(keys.iter().map(|key| monitor.share_state.read_summary(key)));
+        for (saved, summary) in topic.partitions.iter_mut().zip(join_all(reads).await) {
+            saved.offset = match summary {
+                Ok(summary) => summary.start_offset,
+                Err(error) if error.code == ErrorCode::UnknownTopicOrPartition => continue,
+                Err(error) => return Err(error),
+            };
+        }
+
+        topic.encode(&mut writer);
+    }
+
+    Ok([committed, writer.into_bytes()].concat().into())
+}
+
 /// Describes the offsets of a group in the requested partitions, or in all that it has initialized. As in Kafka, only
 /// the latter needs the group's coordinator. A partition that is named more than once is reported once.
 pub(crate) async fn describe_offsets(
@@ -177,7 +259,11 @@ pub(crate) async fn describe_offsets(
     image: &Image,
     group: RequestedGroup,
 ) -> DescribedGroup {
-    let RequestedGroup { group_id, topics } = group;
+    let RequestedGroup {
+        group_id,
+        topics,
+        include_untouched,
+    } = group;
     let mut requested = BTreeMap::<String, BTreeSet<i32>>::new();
 
     if let Some(topics) = topics {
@@ -224,7 +310,8 @@ pub(crate) async fn describe_offsets(
         existing.extend(indexes.map(|index| (topic.id, index)));
     }
 
-    let mut described = describe_partitions(monitor, &group_id.as_str().into(), existing).await;
+    let id = group_id.as_str().into();
+    let mut described = describe_partitions(monitor, &id, existing, include_untouched).await;
 
     let mut topics = Vec::new();
     for (topic_name, indexes) in requested {
@@ -268,6 +355,7 @@ async fn describe_partitions(
     monitor: &LagMonitor,
     group_id: &Arc<str>,
     partitions: Vec<Partition>,
+    include_untouched: bool,
 ) -> BTreeMap<Partition, DescribedPartition> {
     let key = |(topic_id, index): &Partition| {
         SharePartitionKey::new(Arc::clone(group_id), *topic_id, *index)
@@ -282,15 +370,28 @@ async fn describe_partitions(
         .collect();
     let ends = lag::end_offsets(monitor, &started, Instant::now() + END_OFFSET_TIMEOUT).await;
 
-    let describe = |(partition, summary): (Partition, _)| {
+    let describe = |(partition, summary): (Partition, Result<_, _>)| {
         let end = ends
             .get(&partition)
             .copied()
             .unwrap_or(Err(ErrorCode::LeaderNotAvailable.code()));
-        (partition, describe_partition(partition.1.0, summary, end))
+
+        // As in Kafka, a group for which no record has arrived has no offset.
+        let index = partition.1.0;
+        let has_waited =
+            matches!((&summary, end), (Ok(summary), Ok(end)) if has_only_waited(summary, end));
+        if has_waited && !include_untouched {
+            return (partition, without_offset(index));
+        }
+
+        (partition, describe_partition(index, summary, end))
     };
 
     summaries.into_iter().map(describe).collect()
+}
+
+fn has_only_waited(summary: &StateSummary, end_offset: i64) -> bool {
+    summary.is_untouched() && end_offset <= summary.start_offset
 }
 
 /// Whether it is known how many records a group has finished.
@@ -330,8 +431,6 @@ fn describe_partition(
 
     match end_offset {
         _ if !has_lag(&summary) => described,
-        // As in Kafka, a group for which no record has arrived has no offset.
-        Ok(end) if summary.is_untouched() && end <= start_offset => without_offset(index),
         Ok(end) => {
             let lag = end
                 .saturating_sub(start_offset)

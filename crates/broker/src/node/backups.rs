@@ -2,10 +2,13 @@
 //! offsets, and the active broker with a bucket and the lowest id does the rest.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use bytes::Bytes;
+use dohle_config::ServerConfig;
 use dohle_group_coordinator::GroupCoordinator;
 use dohle_metadata::Image;
 use dohle_metadata::founding::Founding;
@@ -18,6 +21,8 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::coordination::lag::LagMonitor;
+use crate::coordination::share_groups::encode_backup;
 use crate::metadata::internal_topics::CONSUMER_OFFSETS;
 use crate::state::{BackupStatus, BrokerState};
 
@@ -35,8 +40,10 @@ pub(super) struct Backups {
     interval: Duration,
     environment: Environment,
     image: Arc<ArcSwap<Image>>,
+    effective: Arc<ArcSwap<ServerConfig>>,
     controller: ControllerHandle,
     groups: GroupCoordinator,
+    lag: Arc<LagMonitor>,
     remote_logs: Arc<RemoteLogManager>,
     status: Arc<Mutex<BackupStatus>>,
     /// The topics whose deletion is part of the stored metadata, so that no restore will ask for their records, and
@@ -61,8 +68,10 @@ impl Backups {
             interval: state.effective.load().remote_log().backup_interval,
             environment: state.environment.clone(),
             image: Arc::clone(&state.image),
+            effective: Arc::clone(&state.effective),
             controller: state.controller.clone(),
             groups: state.coordinators.groups.clone(),
+            lag: Arc::clone(&state.lag),
             status: Arc::clone(&state.backups),
             deletable: watch::Sender::default(),
         })
@@ -182,21 +191,13 @@ impl Backups {
             Subject::Metadata => {
                 let cluster_id = self.cluster_id.clone();
                 let image = Arc::clone(image);
+                let config = self.effective.load_full();
                 self.environment
                     .offload
-                    .run(move || encode_metadata(&cluster_id, &image))
+                    .run(move || encode_metadata(&cluster_id, &image, &config.topic_defaults))
                     .await
             }
-            Subject::Offsets(partition) => {
-                self.groups
-                    .back_up_offsets(partition)
-                    .await
-                    .map_err(|error| {
-                        TieringError::Local(format!(
-                            "cannot read the offsets in {CONSUMER_OFFSETS}-{partition}: {error}"
-                        ))
-                    })?
-            }
+            Subject::Offsets(partition) => self.read_offsets(partition).await?,
         };
 
         let backup = Backup {
@@ -217,6 +218,19 @@ impl Backups {
         }
 
         Ok(())
+    }
+
+    async fn read_offsets(&self, partition: i32) -> Result<Bytes, TieringError> {
+        let failed = |error: &dyn Display| {
+            TieringError::Local(format!(
+                "cannot read the offsets of the groups in {CONSUMER_OFFSETS}-{partition}: {error}"
+            ))
+        };
+
+        let backup = self.groups.back_up_offsets(partition).await;
+        let backup = backup.map_err(|error| failed(&error))?;
+        let encoded = encode_backup(&self.lag, backup).await;
+        encoded.map_err(|error| failed(&error))
     }
 
     async fn sweep_deleted_topics(&self) {

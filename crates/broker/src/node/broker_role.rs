@@ -488,7 +488,11 @@ fn broker_state(
         share_state.clone(),
     ));
 
-    let share_group_states = ShareGroupStates(Arc::clone(&lag));
+    let share_group_states = ShareGroupStates {
+        monitor: Arc::clone(&lag),
+        image: Arc::clone(&image),
+        effective: Arc::clone(&effective),
+    };
     let forwarder = Forwarder {
         controller: controller.clone(),
         authorizer: authorizer.clone(),

@@ -514,6 +514,7 @@ fn only_limited_memory_keeps_repeated_names_from_multiplying_a_response() {
 
             let groups = vec![
                 describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup {
+include_untouched: false,
                     group_id: GROUP.to_owned(),
                     topics: None
                 };

@@ -83,6 +83,7 @@ fn each_entry_of_a_request_for_offsets_is_restricted_by_itself() {
             partitions: vec![0],
         };
         let entry = |group: &str, topics: Option<&[&str]>| DescribeShareGroupOffsetsRequestGroup {
+            include_untouched: false,
             group_id: group.to_owned(),
             topics: topics.map(|names| names.iter().map(topic).collect()),
         };

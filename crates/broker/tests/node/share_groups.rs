@@ -307,6 +307,41 @@ fn jobs_that_arrive_after_the_first_fetch_outlast_the_worker_and_the_node() {
 }
 
 #[test]
+fn jobs_that_arrive_between_the_join_and_the_first_fetch_are_delivered() {
+    simulate(3, |mut world| async move {
+        let (_node, mut client) = start(&mut world, &[TWO_DELIVERIES]).await;
+        produce(&mut client, 0..3).await;
+
+        let mut worker = Worker::join(&world, "one").await;
+        assert_eq!(lag(&mut client).await, -1, "as in Kafka");
+
+        produce(&mut client, 3..5).await;
+        assert_eq!(worker.fetch().await, [(3, 1), (4, 1)]);
+    });
+}
+
+#[test]
+fn first_jobs_of_a_topic_that_a_worker_has_awaited_are_delivered() {
+    simulate(3, |mut world| async move {
+        let _node = world.start().await;
+        let mut client = world.connect();
+        while client.find_coordinator(GROUP).await.unwrap().is_err()
+            || (client.share_heartbeat(GROUP, ("one", 0), TOPIC).await)
+                .unwrap()
+                .is_err()
+        {
+            sleep(RETRY).await;
+        }
+
+        client.create_topic(TOPIC, 1, &[]).await.unwrap();
+        produce(&mut client, 0..2).await;
+
+        let mut worker = Worker::join(&world, "one").await;
+        assert_eq!(worker.fetch().await, [(0, 1), (1, 1)]);
+    });
+}
+
+#[test]
 fn released_record_comes_again_until_its_delivery_limit() {
     simulate(4, |mut world| async move {
         let (_node, mut client) = start(&mut world, &[EARLIEST]).await;

@@ -133,6 +133,7 @@ impl Admin {
                 let groups =
                     ids.into_iter()
                         .map(|group_id| DescribeShareGroupOffsetsRequestGroup {
+                            include_untouched: false,
                             group_id,
                             topics: None,
                         });

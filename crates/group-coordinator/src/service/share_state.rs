@@ -17,7 +17,9 @@ use crate::error::GroupError;
 use crate::inputs::GroupRequest;
 use crate::modern::partitions::Partition;
 use crate::share::deletion::Deletion;
-use crate::share::initialization::{Initialization, InitializationOutcome, StartOffset};
+use crate::share::initialization::{
+    Initialization, InitializationOutcome, StartOffset, UNINITIALIZED_START_OFFSET,
+};
 use crate::share::manager::{ShareRequest, ShareResponder};
 use crate::share::persister::{InitialPosition, SharePersister};
 use crate::share::state_lock::{Attempt, StateLock};
@@ -199,7 +201,7 @@ impl GroupCoordinator {
         }
 
         let positions = match progress {
-            Progress::Kept => kept_positions(offsets),
+            Progress::Kept => kept_positions(&lock.group_id, offsets, persister).await,
             Progress::Replaced => reset_positions(offsets, persister).await,
         };
 
@@ -286,10 +288,31 @@ impl GroupCoordinator {
 /// The position for each partition of an initialization, or why it has none.
 type Positions = Vec<(Partition, Result<InitialPosition, GroupError>)>;
 
-fn kept_positions(offsets: &[StartOffset]) -> Positions {
-    let position =
-        |start: &StartOffset| (start.partition, Ok(InitialPosition::KeptOr(start.offset)));
-    offsets.iter().map(position).collect()
+/// Fixes `latest` for all partitions at once. A busy worker may take long to ask some of their leaders, and would then
+/// skip the jobs that have arrived meanwhile.
+async fn kept_positions(
+    group_id: &str,
+    offsets: &[StartOffset],
+    persister: &impl SharePersister,
+) -> Positions {
+    let asked: Vec<_> = offsets
+        .iter()
+        .filter(|start| start.offset == UNINITIALIZED_START_OFFSET)
+        .map(|start| start.partition)
+        .collect();
+    let latest = persister.latest_offsets(group_id, &asked).await;
+
+    let position = |start: &StartOffset| match latest.get(&start.partition) {
+        Some(&(offset, leader_epoch)) => InitialPosition::KeptOrLatest {
+            offset,
+            leader_epoch,
+        },
+        None => InitialPosition::KeptOr(start.offset),
+    };
+    offsets
+        .iter()
+        .map(|start| (start.partition, Ok(position(start))))
+        .collect()
 }
 
 /// Gives each offset the epoch that the partition's leader names. One from this broker's metadata may have ended before

@@ -209,9 +209,17 @@ impl ShareGroupManager {
         }
 
         // Subscribed partitions without state have to be initialized before they can be assigned.
-        let offsets = draft
-            .group
-            .uninitialized_partitions(draft.group.subscribed_topics().names(), context.cluster);
+        let awaited = self.awaited_topics.remove(&draft.group.id);
+        let names = draft.group.subscribed_topics().names();
+        let offsets =
+            (draft.group).uninitialized_partitions(names, awaited.as_ref(), context.cluster);
+
+        let awaited = draft.group.still_awaited(awaited.as_ref(), context.cluster);
+        if !awaited.is_empty() {
+            self.awaited_topics
+                .insert(Arc::clone(&draft.group.id), awaited);
+        }
+
         let is_settled = offsets.is_empty() && !draft.group.needs_target();
 
         if !offsets.is_empty()

@@ -1,5 +1,6 @@
 //! The decisions that give share partitions their state: for a subscription, and for AlterShareGroupOffsets.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -81,9 +82,9 @@ impl ShareGroupManager {
             .and_then(|()| draft.check_group_size(member_id, None))
             .ok()?;
 
-        let offsets = draft
-            .group
-            .uninitialized_partitions(topics.iter().map(String::as_str), context.cluster);
+        let names = topics.iter().map(String::as_str);
+        let awaited = self.awaited_topics.get(group_id);
+        let offsets = (draft.group).uninitialized_partitions(names, awaited, context.cluster);
         if offsets.is_empty()
             || !draft
                 .group
@@ -181,16 +182,34 @@ impl ShareGroupManager {
 }
 
 impl ShareGroup {
+    /// The subscribed topics that do not exist, or are among `awaited` and have no state yet.
+    pub(super) fn still_awaited(
+        &self,
+        awaited: Option<&BTreeSet<String>>,
+        cluster: &dyn ClusterView,
+    ) -> BTreeSet<String> {
+        let is_awaited = |name: &&str| match cluster.topic(name) {
+            None => true,
+            Some(topic) if self.state_partitions.initialized.contains_key(&topic.id) => false,
+            Some(_) => awaited.is_some_and(|it| it.contains(*name)),
+        };
+
+        let names = self.subscribed_topics().names();
+        names.filter(is_awaited).map(str::to_owned).collect()
+    }
+
     /// The partitions of these topics that have no state yet. Those that were added to a topic which the group already
-    /// reads start at 0, because the reset policy `latest` would skip their first records.
+    /// reads, or has `awaited`, start at 0, because the reset policy `latest` would skip their first records.
     pub(super) fn uninitialized_partitions<'a>(
         &self,
         names: impl Iterator<Item = &'a str>,
+        awaited: Option<&BTreeSet<String>>,
         cluster: &dyn ClusterView,
     ) -> Vec<StartOffset> {
         let mut offsets = Vec::new();
         for topic in names.filter_map(|name| cluster.topic(name)) {
-            let is_known = self.state_partitions.initialized.contains_key(&topic.id);
+            let is_known = self.state_partitions.initialized.contains_key(&topic.id)
+                || awaited.is_some_and(|it| it.contains(topic.name.as_str()));
             let offset = if is_known {
                 0
             } else {

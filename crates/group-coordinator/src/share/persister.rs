@@ -13,6 +13,13 @@ use crate::error::GroupError;
 pub enum InitialPosition {
     /// The share partition keeps its start offset with the leader epoch of that. Only one without any gets this offset.
     KeptOr(i64),
+    /// Like [`Self::KeptOr`], for the policy `latest`. The group counts as untouched until it finishes a record.
+    KeptOrLatest {
+        /// The end of the partition.
+        offset: i64,
+        /// The epoch in which its leader has named that.
+        leader_epoch: LeaderEpoch,
+    },
     /// The offset replaces the stored position.
     Reset {
         /// The first offset to deliver.
@@ -61,6 +68,14 @@ pub trait SharePersister: Clone + Send + Sync + 'static {
         &self,
         partitions: &[(TopicId, PartitionIndex)],
     ) -> impl Future<Output = BTreeMap<(TopicId, PartitionIndex), Result<LeaderEpoch, GroupError>>> + Send;
+
+    /// If the group starts at `latest`, asks the leaders of partitions for their ends and epochs. A partition is missing
+    /// if no leader names them.
+    fn latest_offsets(
+        &self,
+        group_id: &str,
+        partitions: &[(TopicId, PartitionIndex)],
+    ) -> impl Future<Output = BTreeMap<(TopicId, PartitionIndex), (i64, LeaderEpoch)>> + Send;
 
     /// Deletes the state of a share partition. Succeeds if there is none.
     fn delete_state(

@@ -106,6 +106,7 @@ impl SharePersister for MemoryPersister {
         let (stored, _) = self.progress(group_id, partition).await?;
         let start_offset = match position {
             InitialPosition::KeptOr(_) if stored >= 0 => stored,
+            InitialPosition::KeptOrLatest { .. } => unreachable!("no leader names its end"),
             InitialPosition::KeptOr(offset) | InitialPosition::Reset { offset, .. } => offset,
         };
 
@@ -142,6 +143,14 @@ impl SharePersister for MemoryPersister {
             .map_or((-1, -1), |(_, start_offset)| {
                 (*start_offset, self.complete_count.load(Ordering::Relaxed))
             }))
+    }
+
+    async fn latest_offsets(
+        &self,
+        _: &str,
+        _: &[Partition],
+    ) -> BTreeMap<Partition, (i64, LeaderEpoch)> {
+        BTreeMap::new()
     }
 
     async fn leader_epochs(

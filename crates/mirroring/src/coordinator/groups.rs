@@ -426,6 +426,7 @@ impl GroupReader<'_> {
         let all_of = |group_id| DescribeShareGroupOffsetsRequestGroup {
             group_id,
             topics: None,
+            include_untouched: true,
         };
         let request = DescribeShareGroupOffsetsRequest {
             groups: ids.iter().cloned().map(all_of).collect(),

@@ -2,13 +2,17 @@
 
 use dohle_controller::replica_placement::{Candidate, place};
 use dohle_controller::{RebuildOptions, rebuilt_image};
+use dohle_metadata::features::has_bucket_guards;
 use dohle_metadata::founding::{Founding, FoundingKind};
-use dohle_metadata::{BucketClaim, Image, TopicImage};
+use dohle_metadata::remote_storage::new_bucket_record;
+use dohle_metadata::{BucketClaim, ConfigResource, Image, TopicImage};
 use dohle_model::{BrokerId, DirectoryId};
-use dohle_protocol::records::metadata::{MetadataRecord, PartitionRecord, ProducerIdsRecord};
+use dohle_protocol::records::metadata::{
+    ConfigRecord, MetadataRecord, PartitionRecord, ProducerIdsRecord,
+};
 use dohle_seams::{Environment, RandomnessExt};
 
-use super::{OFFSETS_TOPIC, Request, Restored};
+use super::{Request, Restored, WRITTEN_TOPICS};
 
 /// A cluster may upload records and die before its first backup. The next one has to begin above its producers.
 const PRODUCER_IDS_PER_GENERATION: i64 = 1_000_000_000_000;
@@ -48,6 +52,13 @@ pub(super) fn restored_image(
         .to_record(),
         claim.to_record(),
     ]);
+
+    records.extend(plan.kept_defaults.iter().map(default_record));
+
+    // All nodes are new, so none keeps the controller from raising the level of the guards.
+    if !has_bucket_guards(&plan.image) && !claim.is_read_only {
+        records.push(new_bucket_record(true));
+    }
 
     let stale = Image::from_records(plan.image.metadata_offset(), &records)?;
     let stored_epoch = plan
@@ -90,7 +101,7 @@ pub(super) fn restored_image(
             factor.min(brokers.len()),
             randomness,
         )?) {
-            let (first_leader, directory) = if topic.name.as_str() == OFFSETS_TOPIC {
+            let (first_leader, directory) = if WRITTEN_TOPICS.contains(&topic.name.as_str()) {
                 include(&mut replicas, restored.offsets_broker, &brokers);
                 (restored.offsets_broker, restored.offsets_directory)
             } else {
@@ -121,6 +132,18 @@ pub(super) fn restored_image(
     }
 
     Ok(Image::from_records(rebuilt.metadata_offset(), &records)?)
+}
+
+/// The record that sets a dynamic default of the cluster.
+fn default_record((name, value): &(&str, i64)) -> MetadataRecord {
+    let (resource_type, resource_name) = ConfigResource::Broker(None).type_and_name();
+    ConfigRecord {
+        resource_type,
+        resource_name,
+        name: (*name).to_owned(),
+        value: Some(value.to_string()),
+    }
+    .into()
 }
 
 /// Makes a broker one of the replicas, in place of the last one in its rack, or else of the last one.

@@ -3,21 +3,24 @@
 //! The `meta.properties` of the metadata's directory comes last, and the node does not start without it. Until then, a
 //! file marks each directory, so that a repetition may remove what an interrupted run has written.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, ensure};
+use bytes::Bytes;
 use dohle_config::ServerConfig;
 use dohle_group_coordinator::SavedOffsets;
 use dohle_log::{LogDirectory, MetaProperties};
-use dohle_metadata::Image;
-use dohle_model::DirectoryId;
+use dohle_metadata::{Image, TopicImage};
+use dohle_model::{DirectoryId, PartitionIndex, TopicId};
 use dohle_protocol::record_batch::{BatchBuilder, BatchHeader};
 use dohle_quorum::{METADATA_FOLDER, NewCluster, Recovery, StoppedNode};
 use dohle_seams::{DiskLock, Environment, RandomnessExt};
+use dohle_share_coordinator::{SharePartitionKey, restored_record};
 
-use super::{OFFSETS_TOPIC, Plan};
+use super::{OFFSETS_TOPIC, Plan, SHARE_STATE_TOPIC, WRITTEN_TOPICS};
 use crate::{OpenStore, log_directories};
 
 const UNFINISHED: &str = "unfinished-restore";
@@ -172,38 +175,72 @@ impl NewNode<'_> {
         Ok(())
     }
 
-    /// Writes one segment for each partition. The broker adds indexes and epochs, as it does after a crash.
     fn write_offsets(&self, plan: &Plan, directory: &Path) -> anyhow::Result<()> {
-        let Some(topic) = plan.image.topic(OFFSETS_TOPIC) else {
-            return Ok(());
-        };
+        let now_ms = self.environment.clock.now_ms();
 
-        let disk = &self.environment.disk;
-        let metadata = format!("version: 0\ntopic_id: {}\n", topic.id);
-        for (index, (_, saved)) in &plan.offsets {
-            let folder = directory.join(format!("{OFFSETS_TOPIC}-{index}"));
-            disk.create_directories(&folder)?;
-            disk.replace_file(&folder.join("partition.metadata"), metadata.as_bytes())?;
-            disk.replace_file(
-                &folder.join(format!("{:020}.log", 0)),
-                &segment(saved, self.environment.clock.now_ms())?,
-            )?;
+        if let Some(topic) = plan.image.topic(OFFSETS_TOPIC) {
+            for (index, (_, saved)) in &plan.offsets {
+                let segment = segment(SavedOffsets::to_records(saved, now_ms), now_ms)?;
+                self.write_partition(directory, topic, *index, &segment)?;
+            }
         }
 
-        Ok(disk.sync_directory(directory)?)
+        if let Some(topic) = plan.image.topic(SHARE_STATE_TOPIC) {
+            let count = i32::try_from(topic.partition_count())?;
+            for (index, records) in share_states(plan, count, now_ms) {
+                self.write_partition(directory, topic, index, &segment(records, now_ms)?)?;
+            }
+        }
+
+        Ok(self.environment.disk.sync_directory(directory)?)
+    }
+
+    /// Writes the only segment of a partition. The broker adds indexes and epochs, as it does after a crash.
+    fn write_partition(
+        &self,
+        directory: &Path,
+        topic: &TopicImage,
+        index: i32,
+        segment: &[u8],
+    ) -> io::Result<()> {
+        let disk = &self.environment.disk;
+        let folder = directory.join(format!("{}-{index}", topic.name));
+        let metadata = format!("version: 0\ntopic_id: {}\n", topic.id);
+
+        disk.create_directories(&folder)?;
+        disk.replace_file(&folder.join("partition.metadata"), metadata.as_bytes())?;
+        disk.replace_file(&folder.join(format!("{:020}.log", 0)), segment)
     }
 }
 
 fn is_of_offsets(folder: &str) -> bool {
-    folder
-        .rsplit_once('-')
-        .is_some_and(|(topic, index)| topic == OFFSETS_TOPIC && index.parse::<u32>().is_ok())
+    folder.rsplit_once('-').is_some_and(|(topic, index)| {
+        WRITTEN_TOPICS.contains(&topic) && index.parse::<u32>().is_ok()
+    })
 }
 
-fn segment(saved: &[SavedOffsets], now_ms: i64) -> anyhow::Result<Vec<u8>> {
-    let mut records = (0..)
-        .zip(saved.iter().flat_map(|it| it.to_records(now_ms)))
-        .peekable();
+/// The keys and values for each of the `count` partitions of `__share_group_state`.
+fn share_states(plan: &Plan, count: i32, now_ms: i64) -> BTreeMap<i32, Vec<(Bytes, Bytes)>> {
+    let mut records = BTreeMap::from_iter((0..count).map(|index| (index, Vec::new())));
+    let topics = plan.offsets.values().flat_map(|(_, saved)| saved);
+
+    for topic in topics.filter(|it| it.is_share) {
+        for saved in &topic.partitions {
+            let index = PartitionIndex(saved.partition);
+            let key = SharePartitionKey::new(&*topic.group_id, TopicId(saved.topic_id), index);
+            let of_partition = records.entry(key.state_partition(count)).or_default();
+            of_partition.push(restored_record(key, saved.offset, now_ms));
+        }
+    }
+
+    records
+}
+
+fn segment(
+    records: impl IntoIterator<Item = (Bytes, Bytes)>,
+    now_ms: i64,
+) -> anyhow::Result<Vec<u8>> {
+    let mut records = (0..).zip(records).peekable();
     let mut bytes = Vec::new();
     while let Some(&(base_offset, _)) = records.peek() {
         let mut batch = BatchBuilder::default();

@@ -12,10 +12,10 @@ use dohle_metadata::joining::is_tiered;
 use dohle_metadata::{Image, TopicImage};
 use dohle_model::{Offset, PartitionIndex, TopicId};
 use dohle_protocol::mirrors::{Truncation, Truncations};
-use dohle_tiering::backup::{Backup, PartitionSurvey, Subject, SurveyOptions};
+use dohle_tiering::backup::{Backup, PartitionSurvey, Subject, SurveyOptions, retention_defaults};
 use dohle_tiering::{Store, Tail, TieringError};
 
-use super::{OFFSETS_TOPIC, Source, with_progress};
+use super::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, Source, with_progress};
 
 /// What a restore would bring back.
 #[derive(Debug)]
@@ -37,6 +37,8 @@ pub struct Plan {
     pub(super) offsets: BTreeMap<i32, (i64, Vec<SavedOffsets>)>,
     /// The number of offsets that were beyond the restored records.
     pub(super) lowered_offsets: usize,
+    /// The former defaults of retention that become those of the cluster, because the new brokers would keep less.
+    pub(super) kept_defaults: Vec<(&'static str, i64)>,
     /// What is missing or damaged, for the user.
     pub(super) damage: Vec<String>,
 }
@@ -103,6 +105,19 @@ pub(super) fn is_compacted(image: &Image, topic: &TopicImage, defaults: &TopicCo
     config.cleanup_policy.compact && !is_tiered(image, &topic.name) && !topic.name.is_internal()
 }
 
+/// See [`Plan::kept_defaults`]. `defaults` are those in the file of a new broker.
+fn kept_defaults(image: &Image, defaults: &TopicConfig) -> Vec<(&'static str, i64)> {
+    let dynamic = image.broker_overrides(None);
+    let reach = |limit: i64| u64::try_from(limit).unwrap_or(u64::MAX);
+    let kept = |(name, limit): (&'static str, i64)| {
+        let former = image.former_default(name)?;
+        (reach(former) > reach(limit) && !dynamic.contains_key(name)).then_some((name, former))
+    };
+
+    let limits = retention_defaults(defaults);
+    limits.into_iter().filter_map(kept).collect()
+}
+
 impl Plan {
     /// Makes the plan, and changes nothing. `defaults` are those of the new brokers. With `reads_all`, it also verifies
     /// all records.
@@ -153,6 +168,7 @@ impl Plan {
             cluster_id,
             generation: store.owner().await?.0.max(metadata.generation),
             metadata,
+            kept_defaults: kept_defaults(&image, defaults),
             image,
             compacted,
             of_connect: BTreeSet::new(),
@@ -295,6 +311,17 @@ impl Plan {
         let Some(topic) = self.image.topic(&saved.topic) else {
             return false;
         };
+
+        // The metadata may be older than the first share group.
+        if saved.is_share && self.image.topic(SHARE_STATE_TOPIC).is_none() {
+            let problem = format!(
+                "all share groups lose their offsets: the metadata is older than {SHARE_STATE_TOPIC}"
+            );
+            if !self.damage.contains(&problem) {
+                self.damage.push(problem);
+            }
+            return false;
+        }
 
         let id = topic.id;
         let count = self.partition_count(topic);

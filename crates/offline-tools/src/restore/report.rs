@@ -13,10 +13,10 @@ use dohle_model::readable::{rounded_time, size};
 use serde_json::{Value, json};
 
 use super::image::replication_factor;
-use super::{OFFSETS_TOPIC, Plan};
+use super::{OFFSETS_TOPIC, Plan, SHARE_STATE_TOPIC};
 use crate::recover::paused_mirror;
 
-const INTERNAL_TOPICS: [&str; 3] = [OFFSETS_TOPIC, "__transaction_state", "__share_group_state"];
+const INTERNAL_TOPICS: [&str; 3] = [OFFSETS_TOPIC, "__transaction_state", SHARE_STATE_TOPIC];
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
 pub(super) fn time(ms: i64) -> String {
@@ -272,6 +272,12 @@ fn changes(plan: &Plan, config: &ServerConfig, brokers: usize) -> Vec<String> {
         "Kafka Connect's configurations may be outdated, unless remote.log.backup.topics has named their topic",
         |topic| plan.of_connect.contains(&topic.id),
     ));
+
+    lines.extend(plan.kept_defaults.iter().map(|(name, limit)| {
+        format!(
+            "The former {name}={limit} becomes a dynamic default of the cluster, because this node's file keeps less."
+        )
+    }));
 
     if plan.lowered_offsets > 0 {
         lines.push(format!(

@@ -20,6 +20,7 @@ use dohle_protocol::records::metadata::{
 };
 use dohle_quorum::StoppedNode;
 use dohle_seams::simulated::{SimulatedDisk, world};
+use dohle_share_coordinator::{SharePartitionKey, restored_record};
 use dohle_tiering::backup::{Backup, BackupWriter, Subject, encode_metadata};
 use dohle_tiering::{
     ChunkEntry, Manifest, RemoteSegment, SegmentId, SegmentIndex, Store, TieringError,
@@ -109,6 +110,7 @@ fn offsets(committed: &[(&str, i32, i64)]) -> Bytes {
 
         SavedOffsets {
             group_id: "g".to_owned(),
+            is_share: false,
             topic: topic.to_owned(),
             partitions,
         }
@@ -136,7 +138,10 @@ async fn former_cluster(bucket: &Arc<SimulatedBucket>, id: &str) -> Arc<Store> {
     ]);
 
     for (subject, content) in [
-        (Subject::Metadata, encode_metadata(id, &former_image())),
+        (
+            Subject::Metadata,
+            encode_metadata(id, &former_image(), &TopicConfig::default()),
+        ),
         (Subject::Offsets(0), committed),
     ] {
         let backup = Backup {
@@ -323,6 +328,96 @@ async fn plan_says_that_configurations_of_connect_are_missing_or_may_be_outdated
             "{plan}"
         );
     }
+}
+
+/// Replaces a backup of the [`former_cluster`].
+async fn back_up(store: &Store, subject: Subject, content: Bytes) {
+    let backup = Backup {
+        generation: 0,
+        position: 41,
+        taken_at_ms: 0,
+        content,
+    };
+
+    let mut writer = BackupWriter::new(subject, 0);
+    writer.write(store, &backup).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn restored_cluster_keeps_the_former_retention_and_guards_its_bucket() {
+    let bucket = SimulatedBucket::new(1);
+    let store = former_cluster(&bucket, "old").await;
+    let defaults = TopicConfig {
+        retention_ms: -1,
+        retention_bytes: 1000,
+        ..TopicConfig::default()
+    };
+    let metadata = encode_metadata("old", &former_image(), &defaults);
+    back_up(&store, Subject::Metadata, metadata).await;
+
+    let disk = SimulatedDisk::new(1);
+    let output = command(&disk, &bucket, "--take-over --yes").await.unwrap();
+    assert!(output.contains("former log.retention.ms=-1"), "{output}");
+
+    let image = image_on(&disk);
+    let dynamic = image.broker_overrides(None);
+    assert_eq!(dynamic["log.retention.ms"], "-1");
+    assert!(!dynamic.contains_key("log.retention.bytes"));
+    assert!(image.awaits_bucket_guards());
+}
+
+#[tokio::test(start_paused = true)]
+async fn share_group_is_restored_with_a_start_within_the_restored_records() {
+    let bucket = SimulatedBucket::new(1);
+    let store = former_cluster(&bucket, "old").await;
+
+    let topic_id = Uuid([4; 16]);
+    let name = SHARE_STATE_TOPIC.to_owned();
+    let mut records = former_image().to_records();
+    records.push(TopicRecord { name, topic_id }.into());
+    records.push(MetadataRecord::from(PartitionRecord {
+        partition_id: 0,
+        topic_id,
+        replicas: vec![7],
+        directories: vec![DirectoryId::UNASSIGNED.0],
+        ..Default::default()
+    }));
+
+    let image = Image::from_records(41, &records).unwrap();
+    let metadata = encode_metadata("old", &image, &TopicConfig::default());
+    back_up(&store, Subject::Metadata, metadata).await;
+
+    let mut writer = Writer::new();
+    let saved = SavedOffsets {
+        group_id: "workers".to_owned(),
+        is_share: true,
+        topic: "orders".to_owned(),
+        partitions: vec![SavedOffset {
+            topic_id: ORDERS.0,
+            partition: 0,
+            offset: 15,
+            metadata: String::new(),
+        }],
+    };
+    saved.encode(&mut writer);
+    back_up(&store, Subject::Offsets(0), writer.into_bytes()).await;
+
+    let disk = SimulatedDisk::new(1);
+    command(&disk, &bucket, "--take-over --yes").await.unwrap();
+
+    let stored = |topic: &str| {
+        let path = format!("/d1/{topic}-0/{:020}.log", 0);
+        let batch = disk.read_to_end(path.as_ref()).unwrap();
+        dohle_protocol::record_batch::records(&batch.into()).unwrap()
+    };
+
+    let [state] = &stored(SHARE_STATE_TOPIC)[..] else {
+        panic!("one share partition was saved");
+    };
+    let key = SharePartitionKey::new("workers", ORDERS, PartitionIndex(0));
+    let (key, value) = restored_record(key, 10, state.timestamp);
+    assert_eq!((&state.key, &state.value), (&Some(key), &Some(value)));
+    assert_eq!(stored(OFFSETS_TOPIC).len(), 2, "its epoch and its topics");
 }
 
 #[tokio::test(start_paused = true)]

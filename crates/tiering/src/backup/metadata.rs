@@ -1,8 +1,9 @@
 //! The content of the metadata's backup: the cluster id, and the records that make sense on other nodes.
 
 use bytes::Bytes;
+use dohle_config::TopicConfig;
 use dohle_metadata::features::KRAFT_VERSION;
-use dohle_metadata::remote_storage::REMOTE_STORAGE_RESOURCE;
+use dohle_metadata::remote_storage::{REMOTE_STORAGE_RESOURCE, former_default_record};
 use dohle_metadata::{ConfigResource, Image};
 use dohle_protocol::records::metadata::{ConfigRecord, MetadataRecord};
 use dohle_protocol::{Reader, Writer};
@@ -34,14 +35,27 @@ fn is_portable(record: &MetadataRecord) -> bool {
     }
 }
 
-/// Encodes the metadata without the nodes, their settings and their quorum. This takes long for a large image.
+/// The limits of retention in a broker's `defaults` for topics, with the names of their properties. -1 means none.
 #[must_use]
-pub fn encode_metadata(cluster_id: &str, image: &Image) -> Bytes {
+pub fn retention_defaults(defaults: &TopicConfig) -> [(&'static str, i64); 2] {
+    [
+        ("log.retention.ms", defaults.retention_ms),
+        ("log.retention.bytes", defaults.retention_bytes),
+    ]
+}
+
+/// Encodes the metadata without the nodes, their settings and their quorum, and notes the [`retention_defaults`]. This
+/// takes long for a large image.
+#[must_use]
+pub fn encode_metadata(cluster_id: &str, image: &Image, defaults: &TopicConfig) -> Bytes {
     let mut writer = Writer::new();
     let mut frame = Writer::new();
     writer.bytes(cluster_id.as_bytes(), true);
 
-    for record in image.to_records().into_iter().filter(is_portable) {
+    let notes =
+        retention_defaults(defaults).map(|(name, limit)| former_default_record(name, limit));
+    let portable = image.to_records().into_iter().filter(is_portable);
+    for record in portable.chain(notes) {
         frame.clear();
         record.encode_frame(&mut frame);
         writer.bytes(frame.as_slice(), true);

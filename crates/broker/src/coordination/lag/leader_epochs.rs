@@ -1,4 +1,4 @@
-//! Asks the leaders of partitions for their epochs, which this broker's metadata may lack.
+//! Asks the leaders of partitions for their epochs and ends, which this broker's metadata may lack.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,13 +15,21 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 type Partition = (TopicId, PartitionIndex);
 
-/// Returns the epoch in which each partition is led, or `NOT_LEADER_OR_FOLLOWER` if the metadata keeps naming a broker
+/// What the leader of a partition has answered.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Leadership {
+    pub(crate) leader_epoch: LeaderEpoch,
+    /// The high watermark, if the leader knows it.
+    pub(crate) end_offset: Option<i64>,
+}
+
+/// Returns how each partition is led, or `NOT_LEADER_OR_FOLLOWER` if the metadata keeps naming a broker
 /// that does not lead. A partition is missing if it has no leader that answers, or if that runs Apache Kafka or an
 /// earlier release.
 pub(crate) async fn ask(
     monitor: &LagMonitor,
     partitions: &[Partition],
-) -> BTreeMap<Partition, Result<LeaderEpoch, ErrorCode>> {
+) -> BTreeMap<Partition, Result<Leadership, ErrorCode>> {
     let deadline = Instant::now() + NEW_LEADER_WAIT_MAX;
     let mut epochs = BTreeMap::new();
 
@@ -44,7 +52,7 @@ pub(crate) async fn ask(
 async fn ask_once(
     monitor: &LagMonitor,
     partitions: &[Partition],
-    epochs: &mut BTreeMap<Partition, LeaderEpoch>,
+    epochs: &mut BTreeMap<Partition, Leadership>,
 ) -> Vec<Partition> {
     let image = monitor.image.load_full();
     let mut wanted = WantedOffsets::default();
@@ -59,7 +67,12 @@ async fn ask_once(
     for (topic, _, answer) in ask_all(monitor, wanted, Instant::now() + REQUEST_TIMEOUT).await {
         let partition = (topic, PartitionIndex(answer.partition_index));
         if answer.leader_epoch >= 0 {
-            epochs.insert(partition, LeaderEpoch(answer.leader_epoch));
+            let leadership = Leadership {
+                leader_epoch: LeaderEpoch(answer.leader_epoch),
+                end_offset: (answer.error_code == ErrorCode::None.code())
+                    .then_some(answer.end_offset),
+            };
+            epochs.insert(partition, leadership);
         } else if is_not_leader(answer.error_code) {
             moved.push(partition);
         }

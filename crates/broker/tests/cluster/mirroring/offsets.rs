@@ -148,6 +148,35 @@ fn start_offset_of_a_share_group_follows() {
 }
 
 #[test]
+fn start_of_a_share_group_that_has_only_waited_follows() {
+    simulate(3, [ONE, ONE], async |east, west| {
+        mirror(east, west, &[], &["a", "b", "c"]).await;
+
+        let role = Role::GroupCoordinator(GROUP);
+        let heartbeat = async |epoch| {
+            let member = ("worker", epoch);
+            let sent = east.ask(role, async |it| {
+                it.share_heartbeat(GROUP, member, TOPIC).await
+            });
+            sent.await.ok()?.assignment
+        };
+        wait_for(
+            async || heartbeat(0).await,
+            |assigned| assigned.iter().any(|it| !it.topic_partitions.is_empty()),
+        )
+        .await;
+        heartbeat(-1).await;
+
+        let lag = async || {
+            west.ask(role, async |client| client.share_lag(GROUP, TOPIC, 0).await)
+                .await
+                .ok()
+        };
+        wait_for(lag, |lag| *lag == Some(0)).await;
+    });
+}
+
+#[test]
 fn group_that_is_ahead_here_keeps_its_offset_until_the_operator_chooses() {
     for (kept, copied, expected) in [(GROUP, "", 3), ("", GROUP, 1)] {
         simulate(4, [ONE, ONE], async |east, west| {

@@ -117,7 +117,11 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Option<Bytes> {
                 topic_name,
                 partitions: vec![0],
             }]);
-            let groups = vec![DescribeShareGroupOffsetsRequestGroup { group_id, topics }];
+            let groups = vec![DescribeShareGroupOffsetsRequestGroup {
+                group_id,
+                topics,
+                include_untouched: false,
+            }];
             encode(&DescribeShareGroupOffsetsRequest { groups }, version)
         }
         ApiKey::AlterShareGroupOffsets => {

@@ -313,6 +313,7 @@ impl Client {
             partitions: vec![partition],
         };
         let groups = vec![DescribeShareGroupOffsetsRequestGroup {
+            include_untouched: false,
             group_id: group.to_owned(),
             topics: Some(vec![topic]),
         }];
