@@ -171,10 +171,12 @@ impl PartitionLog {
             .is_half_restored
             .store(loaded.is_half_restored, Ordering::Release);
 
-        remote.is_unconfirmed.store(
-            !loaded.has_start_file && log_start_offset == log_end_offset,
-            Ordering::Release,
-        );
+        let is_empty = !loaded.has_start_file && log_start_offset == log_end_offset;
+        let may_be_noted = options.clean_shutdown && log.config.remote_log_storage_system_enable;
+        let is_unconfirmed = is_empty && !(may_be_noted && log.was_handed_over());
+        remote
+            .is_unconfirmed
+            .store(is_unconfirmed, Ordering::Release);
 
         if loaded.has_start_file {
             *remote.newest.lock() = NewestRemote::read(&log.folder)

@@ -56,6 +56,9 @@ impl RemoteError {
 /// The remote records of one log. No method waits: it starts to download what it lacks, and fails meanwhile.
 /// `local_base` is the base offset of the first local segment, and only what lies before it counts.
 pub trait RemoteLog: Send + Sync + Debug {
+    /// Whether this broker has found, since its start, that it has the same bucket as another one.
+    fn is_bucket_confirmed(&self) -> bool;
+
     /// The chunk that covers `offset`, and the later offset up to which its records belong to this log.
     fn chunk(
         &self,
@@ -157,6 +160,13 @@ impl LogReader {
     #[must_use]
     pub fn is_half_restored(&self) -> bool {
         self.remote.is_half_restored.load(Ordering::Acquire)
+    }
+
+    /// See [`RemoteLog::is_bucket_confirmed`].
+    #[must_use]
+    pub fn is_bucket_confirmed(&self) -> bool {
+        let remote = self.remote.log.get();
+        remote.is_some_and(|remote| remote.is_bucket_confirmed())
     }
 
     /// Lowers `end` to the offset from which on compaction should wait for uploads.

@@ -144,6 +144,8 @@ pub struct Partition {
     lags: AtomicBool,
     /// Whether the partition has no other replica.
     is_sole_replica: AtomicBool,
+    /// Whether a reassignment is adding this replica.
+    is_being_added: AtomicBool,
     evidence: Evidence,
     fetch_waiters: FetchWaiters,
     closed: ArcSwapOption<CloseReason>,
@@ -198,6 +200,7 @@ impl Partition {
             role: RoleLock::idle(),
             lags: AtomicBool::new(true),
             is_sole_replica: AtomicBool::new(false),
+            is_being_added: AtomicBool::new(false),
             evidence: Evidence::default(),
             fetch_waiters: FetchWaiters::default(),
             closed: ArcSwapOption::empty(),
@@ -508,7 +511,9 @@ impl Partition {
 
         let operation = self.directory().operation();
         let _flushing = self.flushing.lock();
-        self.lock_log().close_reporting(|| operation.advance())
+        let mut log = self.lock_log();
+        log.note_shutdown();
+        log.close_reporting(|| operation.advance())
     }
 
     /// Waits until no thread uses the files of a closed partition, and closes them: an idle fetcher or fetch session

@@ -110,10 +110,10 @@ impl BucketWatch {
             };
             manager.note_mismatch(mismatch);
 
-            if awaits_renewal {
-                manager.note_wait(self.renewal_problem());
-            } else {
-                manager.note_look(result);
+            match awaits_renewal.then(|| self.renewal_problem()) {
+                None => manager.note_look(result),
+                Some(Some(problem)) if problem.needs_operator() => manager.note_look(Err(problem)),
+                Some(problem) => manager.note_wait(problem),
             }
 
             drop(manager);
@@ -131,13 +131,13 @@ impl BucketWatch {
         }
     }
 
-    /// Every start waits for a renewal of the token, which is no problem unless it lasts.
+    /// Every start waits for a renewal of the token, which is no problem unless it lasts, or is refused.
     fn renewal_problem(&self) -> Option<TieringError> {
+        let failures = self.services.renewal_failures.lock().clone();
+        let problem = failures.map_or(TieringError::NotReady, |failures| failures.last);
+
         let has_lasted = self.started.elapsed() >= self.renewal_wait_max() + EPOCH_DELAY_MAX;
-        has_lasted.then(|| {
-            let failures = self.services.renewal_failures.lock().clone();
-            failures.map_or(TieringError::NotReady, |failures| failures.last)
-        })
+        (has_lasted || matches!(problem, TieringError::OtherAddresses(_))).then_some(problem)
     }
 
     /// Checks the bucket until it has passed once, and afterwards only that it answers and who owns it.
@@ -146,6 +146,7 @@ impl BucketWatch {
         let store = services.store.get().ok_or(TieringError::NotReady)?;
         store.owner().await?;
         if store.claim().is_read_only {
+            services.is_confirmed.store(true, Ordering::Release);
             return Ok(());
         }
 
@@ -205,6 +206,11 @@ impl BucketWatch {
                 (broker.id, broker.epoch),
                 sighting.unwrap_or(Sighting::MissingSince(Instant::now())),
             );
+        }
+
+        let has_seen_any = sightings.values().any(|it| matches!(it, Sighting::Seen));
+        if has_seen_any {
+            self.services.is_confirmed.store(true, Ordering::Release);
         }
 
         self.others = sightings;

@@ -57,6 +57,12 @@ pub enum TieringError {
          back from older disks. Stop the other one. If this one is to go on, run `dohle recover claim-bucket`"
     )]
     ForeignToken(String),
+    /// The addresses of the controllers of the cluster that has written last.
+    #[error(
+        "the bucket belongs to the cluster whose controllers are at {0}, so this one may be a copy of it, and only \
+         reads there. If that cluster has moved here for good, run `dohle recover claim-bucket`"
+    )]
+    OtherAddresses(String),
     /// The token is unknown, but the broker may have missed its renewal.
     #[error(
         "this broker has no contact with the controller or is catching up, so it cannot verify the token of the bucket"
@@ -117,7 +123,10 @@ impl TieringError {
     pub(crate) fn needs_operator(&self) -> bool {
         matches!(
             self,
-            Self::TakenOver | Self::ForeignToken(_) | Self::MissingToken(_)
+            Self::TakenOver
+                | Self::ForeignToken(_)
+                | Self::MissingToken(_)
+                | Self::OtherAddresses(_)
         )
     }
 

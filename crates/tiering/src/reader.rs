@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dohle_log::{AbortedTransaction, Chunk, RemoteError, RemoteLog};
@@ -167,6 +168,10 @@ impl RemoteReader {
 }
 
 impl RemoteLog for RemoteReader {
+    fn is_bucket_confirmed(&self) -> bool {
+        self.0.services.is_confirmed.load(Ordering::Acquire)
+    }
+
     fn chunk(
         &self,
         offset: Offset,

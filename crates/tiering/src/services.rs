@@ -65,11 +65,13 @@ pub(crate) struct Services {
     pub(crate) node_id: BrokerId,
     pub(crate) environment: Environment,
     pub(crate) replicas: Weak<ReplicaManager>,
-    effective: Arc<ArcSwap<ServerConfig>>,
+    pub(crate) effective: Arc<ArcSwap<ServerConfig>>,
     /// The cluster's folder, which is set as soon as the metadata names it.
     pub(crate) store: OnceLock<Arc<Store>>,
     /// Whether the bucket has passed its check once, so that conditional writes can be relied on.
     pub(crate) is_checked: AtomicBool,
+    /// Whether this broker has found that its bucket is that of the other brokers.
+    pub(crate) is_confirmed: AtomicBool,
     /// Wakes the task that looks at the bucket.
     pub(crate) look_again: Notify,
     pub(crate) controller: Arc<dyn TokenController>,
@@ -114,6 +116,7 @@ impl Services {
             renewal_failures: Mutex::new(None),
             store: OnceLock::new(),
             is_checked: AtomicBool::new(false),
+            is_confirmed: AtomicBool::new(false),
             upload_memory: TransferMemory::new(budget.map(|it| it.remote_uploads_bytes)),
             upload_quota: Quota(RateLimit::new(config.remote_log().copy_quota_window)),
             uploads: Semaphore::new(OPERATIONS_MAX),

@@ -2,10 +2,13 @@
 //!
 //! The brokers keep renewing a random token, first in the metadata and then in the bucket. A copy of the cluster's
 //! disks soon finds a token that it does not know. After a start, a broker writes nothing until its cluster has renewed
-//! the token, and waits before it does that itself, so that a cluster which has kept running comes first.
+//! the token, and waits before it does that itself, so that a cluster which has kept running comes first. If none
+//! has, the [`addresses`] decide.
 //!
 //! If the wrong one has won, an operator claims the bucket. Both clusters may then have used the same leader epochs for
 //! different records, so for a while the object says that the newest uploads cannot be trusted.
+
+mod addresses;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -77,6 +80,8 @@ pub(crate) struct KnownTokens {
     is_freshly_claimed: AtomicBool,
     /// See [`Store::doubt_count`].
     doubt_count: AtomicU32,
+    /// Whether this broker has stored the addresses of its controllers.
+    has_written_addresses: AtomicBool,
 }
 
 impl KnownTokens {
@@ -88,6 +93,7 @@ impl KnownTokens {
             newest: watch::Sender::new(at_start),
             is_freshly_claimed: AtomicBool::new(false),
             doubt_count: AtomicU32::new(0),
+            has_written_addresses: AtomicBool::new(false),
         }
     }
 
@@ -99,6 +105,11 @@ impl KnownTokens {
     /// Whether the cluster had a token before this broker's start, so that the broker may be part of a copy.
     pub(crate) fn is_inherited(&self) -> bool {
         self.at_start.current.is_some()
+    }
+
+    /// Whether `stored` is from before this broker's start, so that the original of a copy may have written it.
+    fn is_old(&self, stored: Option<Uuid>) -> bool {
+        self.is_inherited() && self.at_start.explain(stored)
     }
 
     fn get(&self) -> BucketTokens {
@@ -227,7 +238,7 @@ impl Store {
         };
 
         let stored = self.read_token(known).await?;
-        let is_old = known.is_inherited() && known.at_start.explain(stored.token);
+        let is_old = known.is_old(stored.token);
         Ok(stored
             .objection
             .or(is_old.then_some(TieringError::NotReady)))
@@ -235,6 +246,20 @@ impl Store {
 }
 
 impl Services {
+    /// Reads the token in order to replace it.
+    async fn read_for_renewal(
+        &self,
+        store: &Store,
+        known: &KnownTokens,
+    ) -> Result<StoredToken, TieringError> {
+        let mut stored = store.read_token(known).await?;
+        if stored.objection.is_none() && known.is_old(stored.token) {
+            stored.objection = store.check_addresses(self).await?;
+        }
+
+        Ok(stored)
+    }
+
     /// Makes a new token, or completes the renewal that another broker has begun. With `is_claim`, it does so whatever
     /// token the bucket has.
     async fn renew_token(
@@ -248,7 +273,7 @@ impl Services {
             return Err(TieringError::TakenOver);
         }
 
-        let stored = store.read_token(known).await?;
+        let stored = self.read_for_renewal(store, known).await?;
         let tokens = known.get();
 
         if !is_claim && let Some(objection) = stored.objection.clone() {
@@ -297,6 +322,12 @@ impl Services {
 
         store.forget_token_check();
         self.look_again.notify_one();
+
+        if is_claim || !known.has_written_addresses.load(Ordering::Acquire) {
+            store.write_addresses(self).await?;
+            known.has_written_addresses.store(true, Ordering::Release);
+        }
+
         Ok(())
     }
 
@@ -308,7 +339,7 @@ impl Services {
     ) -> Result<Option<TieringError>, TieringError> {
         let store = self.store.get().ok_or(TieringError::NotReady)?;
         let known = store.tokens.as_ref().ok_or(TieringError::ReadOnly)?;
-        let stored = store.read_token(known).await?;
+        let stored = self.read_for_renewal(store, known).await?;
         let is_foreign = matches!(stored.objection, Some(TieringError::ForeignToken(_)));
 
         // No rebuild of the quorum helps a cluster that was taken over.
@@ -326,7 +357,11 @@ impl Services {
 
         // Another broker may complete the renewal first.
         if let Err(error) = self.renew_token(store, known, true).await
-            && store.read_token(known).await?.objection.is_some()
+            && self
+                .read_for_renewal(store, known)
+                .await?
+                .objection
+                .is_some()
         {
             return Err(error);
         }

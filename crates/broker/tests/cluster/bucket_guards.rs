@@ -968,6 +968,66 @@ fn brokers_with_different_buckets_notice_that() {
 }
 
 #[test]
+fn move_to_a_broker_with_another_bucket_waits_until_that_is_corrected() {
+    simulate_with_bucket(1, LAYOUT, async |site| {
+        create(site).await;
+        site.write(PARTITION, &VALUES).await;
+        wait_for_local_start(site, 2, 9).await;
+
+        site.stop(4).await;
+        site.world().set_bucket(4, &SimulatedBucket::new(2));
+        site.start(4).await;
+
+        wait_for(async || site.assign(PARTITION, &[4]).await, Option::is_some).await;
+        sleep(6 * ROUNDS).await;
+
+        let placement = until(async || site.placement(PARTITION).await).await;
+        assert!(!placement.isr_nodes.contains(&4), "{placement:?}");
+        assert!(site.bucket_status(4, None).await.problem.is_some());
+
+        site.stop(4).await;
+        let bucket = Arc::clone(&site.objects().bucket);
+        site.world().set_bucket(4, &bucket);
+        site.start(4).await;
+
+        site.place(PARTITION, &[4]).await;
+        assert_eq!(site.read(PARTITION).await.values(), VALUES);
+    });
+}
+
+#[test]
+fn stopped_cluster_whose_controllers_were_elsewhere_keeps_its_bucket_until_a_claim() {
+    simulate_with_bucket(1, ONE, async |site| {
+        create(site).await;
+        site.write(PARTITION, &VALUES).await;
+        wait_for_local_start(site, 1, 9).await;
+        site.stop(1).await;
+
+        let bucket = &site.objects().bucket;
+        let mut keys = bucket.keys().into_iter();
+        let key = keys.find(|key| key.ends_with("/controllers")).unwrap();
+        bucket.insert(&key, "0 original:9093\n".into());
+
+        let changes = bucket.counts().changes();
+        site.start(1).await;
+        sleep(6 * ROUNDS).await;
+
+        let problem = async || site.bucket_status(1, None).await.problem;
+        let text = problem().await.unwrap();
+        assert!(text.contains("original:9093") && text.contains("claim-bucket"));
+        assert_eq!(bucket.counts().changes(), changes);
+        assert_eq!(site.read(PARTITION).await.values(), VALUES);
+
+        assert!(site.claim_bucket().await);
+        wait_for(problem, Option::is_none).await;
+
+        site.stop(1).await;
+        site.start(1).await;
+        assert!(!site.claim_bucket().await, "a restart needs no command");
+    });
+}
+
+#[test]
 fn broker_that_is_cut_off_from_the_controller_takes_no_renewed_token_for_a_copys() {
     simulate_with_bucket(1, LAYOUT, async |site| {
         create(site).await;

@@ -10,7 +10,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::site::records::Content;
 use crate::site::{
-    Layout, Partition, Site, simulate_with_bucket, simulate_with_unguarded_bucket, until, wait_for,
+    Layout, ONE, Partition, Site, simulate_with_bucket, simulate_with_unguarded_bucket, until,
+    wait_for,
 };
 use crate::tiering::{LAYOUT, ROUNDS};
 use crate::transactional::{Producer, Versions};
@@ -444,5 +445,23 @@ fn backup_ends_although_its_leader_has_not_seen_the_topic_compacted() {
         )
         .await;
         assert_eq!(site.read(STATE).await.values(), ["a"]);
+    });
+}
+
+#[test]
+fn empty_partition_needs_no_bucket_after_a_clean_restart() {
+    simulate_with_bucket(1, ONE, async |site| {
+        site.create_topic(STATE.0, 1, &SETTINGS).await;
+        sleep(2 * ROUNDS).await;
+        site.objects().bucket.set_outage(true);
+
+        for _ in 0..2 {
+            site.stop(1).await;
+            site.start(1).await;
+        }
+
+        site.write(STATE, &["key=value"]).await;
+        assert_eq!(read_state(site).await.len(), 1);
+        site.objects().bucket.set_outage(false);
     });
 }

@@ -1,14 +1,18 @@
-//! `hand-over-checkpoint`: the end of a log whose leader has handed over to an in-sync replica, in order to shut down.
-//! If the new leader lacks records at that end, they were only on their way, and no operator has to look at them.
+//! `hand-over-checkpoint`: the end of a log whose broker shuts down, where that end would otherwise be suspect.
+//!
+//! If the next leader lacks uncommitted records there, they were only on their way, and no operator has to look at
+//! them. And if the log is empty, it has lost nothing.
 //!
 //! The file is only evidence, so it is never synced. It applies to no other log, because a leader epoch and an offset
 //! identify a record.
 
 use std::io::{self, IoSlice};
 
+use dohle_model::Offset;
 use dohle_seams::OpenMode;
 
 use crate::partition_log::PartitionLog;
+use crate::waiting::Waiting;
 
 const FILE_NAME: &str = "hand-over-checkpoint";
 
@@ -30,6 +34,24 @@ impl PartitionLog {
         let path = self.folder.path.join(FILE_NAME);
         let noted = self.folder.disk.read_to_end(&path);
         noted.is_ok_and(|noted| noted == self.end_as_text().as_bytes())
+    }
+
+    /// Removes the note, if there is one. Blocks.
+    ///
+    /// # Errors
+    /// Returns the disk's error.
+    pub fn forget_hand_over(&self) -> io::Result<()> {
+        self.folder
+            .remove_if_there(&self.folder.path.join(FILE_NAME))
+            .map(drop)
+    }
+
+    /// The largest timestamp of the batch with `offset`, if that can be read. Blocks.
+    #[must_use]
+    pub fn timestamp_at(&self, offset: Offset) -> Option<i64> {
+        let segments = self.reader.segments.load();
+        let segment = segments.iter().rfind(|it| it.base_offset() <= offset)?;
+        Some(segment.find(offset, Waiting::ForDisk).ok()??.max_timestamp)
     }
 
     fn end_as_text(&self) -> String {

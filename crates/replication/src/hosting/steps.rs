@@ -169,6 +169,7 @@ impl Hosting {
         image: &PartitionImage,
     ) -> bool {
         partition.set_sole_replica(image.replicas.len() == 1);
+        partition.set_being_added(image.adding_replicas.contains(&self.replicas.node_id()));
 
         // Without a leader, no replica misses a record.
         if image.leader.is_some() {

@@ -256,3 +256,33 @@ impl Partition {
         }
     }
 }
+
+impl LockedLog<'_> {
+    /// Notes the end of a log whose broker shuts down, if the next start could not explain it otherwise. Blocks.
+    pub(super) fn note_shutdown(&self) {
+        /// Older records are uncommitted because too few replicas are in sync, and `acks=1` may have confirmed many.
+        const ON_THEIR_WAY_MAX_MS: u64 = 300_000;
+
+        let partition = self.partition();
+        let now_ms = partition.environment.clock.now_ms();
+        let first_uncommitted = self.timestamp_at(partition.high_watermark());
+        let is_on_its_way =
+            first_uncommitted.is_some_and(|it| now_ms.abs_diff(it) <= ON_THEIR_WAY_MAX_MS);
+
+        let reader = partition.reader();
+        let is_empty = reader.log_start_offset() == reader.log_end_offset();
+        let may_wait_for_bucket = is_empty && partition.may_have_backup();
+
+        let noted = match (may_wait_for_bucket, reader.is_unconfirmed()) {
+            (true, true) => self.forget_hand_over(),
+            (true, false) => self.note_hand_over(),
+            (false, _) if is_on_its_way => self.note_hand_over(),
+            (false, _) => Ok(()),
+        };
+
+        // Without the note, the log is only treated with more care than it needs.
+        if let Err(error) = noted {
+            tracing::debug!(topic_partition = %partition.topic_partition(), %error, "cannot note a shutdown");
+        }
+    }
+}

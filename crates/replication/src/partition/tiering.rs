@@ -1,6 +1,7 @@
 //! What tiered storage does to a partition. The crate `tiering` decides when; nothing here reaches the bucket.
 
 use std::io;
+use std::sync::atomic::Ordering;
 
 use dohle_log::{LogCut, LogSnapshot, LogState, PartitionLog, ReadError};
 use dohle_model::{LeaderEpoch, Offset};
@@ -16,6 +17,16 @@ impl Partition {
     pub fn lacks_remote_storage(&self) -> bool {
         let config = self.config();
         config.remote_storage_enable && !config.remote_log_storage_system_enable
+    }
+
+    pub(crate) fn set_being_added(&self, is_being_added: bool) {
+        self.is_being_added.store(is_being_added, Ordering::Relaxed);
+    }
+
+    /// Whether a reassignment has to wait before this replica continues after remote records, which it might be unable
+    /// to read. A replica that the partition already has catches up while the bucket is down.
+    pub(crate) fn awaits_bucket(&self) -> bool {
+        self.is_being_added.load(Ordering::Relaxed) && !self.reader().is_bucket_confirmed()
     }
 
     /// Whether the topic's settings ask for the deletion of all remote records. The settings from before it was tiered

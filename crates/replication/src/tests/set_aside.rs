@@ -446,6 +446,24 @@ async fn truncated_records_may_be_the_last_copy_unless_they_were_on_their_way_at
 }
 
 #[tokio::test(start_paused = true)]
+async fn clean_shutdown_notes_uncommitted_records_only_if_they_are_recent() {
+    for (age, is_noted) in [(Duration::ZERO, true), (Duration::from_hours(1), false)] {
+        let fixture = fixture(unsynced());
+        lead(&fixture.partition, &[1, 2], &[1, 2], 0);
+        append(&fixture.partition, "a", RequiredAcks::Leader)
+            .await
+            .unwrap();
+
+        tokio::time::advance(age).await;
+        fixture.partition.close_log().unwrap();
+
+        let folder = fixture.partition.reader().active_file();
+        let note = folder.with_file_name("hand-over-checkpoint");
+        assert_eq!(fixture.disk.facts(&note).unwrap().is_some(), is_noted);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn records_before_the_start_of_a_new_leader_may_be_the_last_copy_if_the_replica_was_in_sync()
 {
     for was_in_sync in [true, false] {

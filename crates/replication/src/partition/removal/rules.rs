@@ -58,8 +58,7 @@ pub(super) struct Replica {
     /// Whether the replica follows, and has accepted a response of this leader.
     is_compared_with_leader: bool,
     is_resyncing: bool,
-    /// Whether the replica's log ends where it has handed over to an in-sync replica. It is only known for a
-    /// divergence.
+    /// Whether the replica's log ends where it did at a clean shutdown under load. It is only known for a divergence.
     was_handed_over: bool,
     offsets: Offsets,
     /// The size of the log on this disk.
@@ -126,7 +125,7 @@ impl Replica {
         if end >= self.offsets.log_end || (may_be_uncommitted && self.was_in_sync) {
             Disposal::Delete
         } else if may_be_uncommitted && self.was_handed_over && !self.has_stale_limits {
-            // Every leader that is restarted under load leaves some.
+            // Every broker that is restarted under load leaves some.
             Disposal::SetAside(SetAsideCause::Replacement)
         } else {
             Disposal::SetAside(SetAsideCause::Divergence)

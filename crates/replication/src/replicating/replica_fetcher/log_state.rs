@@ -20,6 +20,14 @@ impl FetcherTask {
         partition: &Arc<Partition>,
         epoch: LeaderEpoch,
     ) -> Result<NextStep, PeerError> {
+        if partition.awaits_bucket() {
+            return Err(PeerError(
+                "the partition has remote records, and this broker has not confirmed yet that it has the same bucket \
+                 as the others"
+                    .to_owned(),
+            ));
+        }
+
         let request = FetchLogStateRequest {
             topic_id: partition.topic_id().0,
             partition_index: partition.index().0,
