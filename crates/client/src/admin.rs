@@ -93,7 +93,7 @@ pub use self::groups::{ConsumerGroupDescription, GroupListing, MemberDescription
 pub use self::hanging_transactions::{HangingTransactions, PartitionTransaction};
 pub use self::health::{
     BrokerDown, BrokerHealth, BrokerRequirement, BrokerState, ClusterHealth, HiddenPart,
-    PartitionHealth, Syncs,
+    LateFindings, PartitionHealth, Syncs,
 };
 pub use self::lag_history::LagHistory;
 pub use self::liveness::{BrokerCondition, Liveness};

@@ -232,6 +232,27 @@ struct Topics {
     partitions: Vec<PartitionHealth>,
 }
 
+/// The state of transactions and applications, which takes longer to examine than the rest of a [`ClusterHealth`].
+#[derive(Clone, Debug)]
+pub struct LateFindings {
+    stuck_transactions: Vec<OpenTransaction>,
+    silent_on_transactions: UnansweredBrokers,
+    hanging_transactions: Option<HangingTransactions>,
+    applications: Vec<Finding>,
+    hidden: BTreeSet<HiddenPart>,
+}
+
+impl LateFindings {
+    /// Completes a brief examination.
+    pub fn add_to(self, health: &mut ClusterHealth) {
+        health.stuck_transactions = self.stuck_transactions;
+        health.silent_on_transactions = self.silent_on_transactions;
+        health.hanging_transactions = self.hanging_transactions;
+        health.applications = self.applications;
+        health.hidden.extend(self.hidden);
+    }
+}
+
 /// How much of a cluster is examined.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Detail {
@@ -250,7 +271,7 @@ impl Admin {
     }
 
     /// Like [`describe_health`](Self::describe_health) but much faster in a large cluster. It asks only the nodes that
-    /// have answered in `liveness`. Its [findings](ClusterHealth::findings) lack only those about transactions.
+    /// have answered in `liveness`. Its [findings](ClusterHealth::findings) lack only the [`LateFindings`].
     /// The log directories list no replicas, `min_isr` is 1 in topics whose replicas are all in sync and as well
     /// spread over the racks as possible, no streams group is described, and no backlog is measured.
     pub async fn describe_health_briefly(
@@ -396,6 +417,34 @@ impl Admin {
         }
 
         Ok(health)
+    }
+
+    /// Finds what a brief examination lacks, which takes up to five seconds. `earlier` keeps it from repeating requests
+    /// that ACLs have denied, because each denial is a finding for others.
+    pub async fn examine_late(
+        &self,
+        mut health: ClusterHealth,
+        earlier: Option<&LateFindings>,
+    ) -> LateFindings {
+        let admin = Self::new(self.cluster.without_retries());
+        admin.examine_transactions(&mut health).await;
+
+        let hanging = HiddenPart::HangingTransactions;
+        if earlier.is_some_and(|it| it.hidden.contains(&hanging)) {
+            health.hidden.insert(hanging);
+        } else {
+            self.examine_hanging_transactions(&mut health).await;
+        }
+
+        self.examine_applications(&mut health).await;
+
+        LateFindings {
+            stuck_transactions: health.stuck_transactions,
+            silent_on_transactions: health.silent_on_transactions,
+            hanging_transactions: health.hanging_transactions,
+            applications: health.applications,
+            hidden: health.hidden,
+        }
     }
 
     async fn examine_transactions(&self, health: &mut ClusterHealth) {

@@ -2,6 +2,7 @@
 
 mod activity;
 mod health;
+mod late_findings;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -83,7 +84,7 @@ async fn state(request: &Request) -> Markup {
             .await?
             .0
     };
-    let (cluster, moves, activity) = match read.await {
+    let (mut cluster, moves, activity) = match read.await {
         Ok(read) => read,
         Err(error) => {
             let advice = html! { p { (ui::capitalized(error.message())) } p { "Check that a broker runs at " code { (request.bootstrap_servers()) } (ADVERTISED) } };
@@ -92,9 +93,10 @@ async fn state(request: &Request) -> Markup {
     };
 
     request.viewer().note_mirrors(&cluster.mirrors);
+    let is_complete = late_findings::add(request, &mut cluster).await;
 
     html! {
-        (health::findings(request, &cluster))
+        (health::findings(request, &cluster, is_complete))
         (super::tiering::note(&cluster.remote_storage))
         (ui::figures(html! { (health::figures(request, &cluster)) (activity.figures(&cluster)) }))
         (activity.charts(request, &cluster))

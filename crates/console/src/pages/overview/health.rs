@@ -20,8 +20,9 @@ const MOVES_MAX: usize = 10;
 /// The number of notes that are shown.
 const NOTES_MAX: usize = 5;
 
-/// What is wrong and what to do, with one notice for each cause, and then the notes.
-pub(super) fn findings(request: &Request, cluster: &ClusterHealth) -> Markup {
+/// What is wrong and what to do, with one notice for each cause, and then the notes. `is_complete` says whether
+/// transactions and applications have been examined.
+pub(super) fn findings(request: &Request, cluster: &ClusterHealth, is_complete: bool) -> Markup {
     let problems = cluster.problems(cluster.findings());
     let (notes, problems): (Vec<_>, Vec<_>) = problems
         .iter()
@@ -38,7 +39,8 @@ pub(super) fn findings(request: &Request, cluster: &ClusterHealth) -> Markup {
 
     html! {
         @for problem in &problems { (notice(problem)) }
-        @if problems.is_empty() && cluster.hidden.is_empty() { (ui::notice(Tone::Good, "The cluster is healthy", "")) }
+        @if !is_complete { (ui::notice(Tone::Neutral, "Examining transactions and applications…", "")) }
+        @else if problems.is_empty() && cluster.hidden.is_empty() { (ui::notice(Tone::Good, "The cluster is healthy", "")) }
         @else if problems.is_empty() {
             (ui::notice(Tone::Neutral, "No problem is visible to you", "The state of what you may not see is unknown."))
         }
