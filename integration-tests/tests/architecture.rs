@@ -119,6 +119,7 @@ const ALLOWED: [(&str, &[&str]); 47] = [
         &[
             "config",
             "http",
+            "java-regex",
             "model",
             "network",
             "protobuf-wire",

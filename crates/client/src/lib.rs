@@ -41,7 +41,6 @@ mod leaders;
 mod login;
 mod membership;
 mod offsets;
-mod periods;
 mod producer;
 mod properties;
 mod scatter;
@@ -67,7 +66,6 @@ pub use fetcher::{
     PartitionName, Position, Start, TopicReader, TransactionOutcome,
 };
 pub use leaders::by_topic;
-pub use periods::duration_ms;
 pub use producer::{
     Delivery, ProduceError, Producer, ProducerRecord, RecordMetadata, produce_record,
 };

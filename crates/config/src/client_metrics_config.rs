@@ -89,7 +89,7 @@ fn is_pattern(text: &str) -> bool {
             let is_one = !expression.is_empty() && !expression.contains('=');
             is_one
                 && SELECTORS.contains(&selector.trim())
-                && fancy_regex::Regex::new(expression.trim()).is_ok()
+                && dohle_java_regex::JavaPattern::stored(expression.trim()).is_ok()
         }
         None => false,
     }

@@ -36,7 +36,8 @@ mod files;
 mod founders;
 mod group_config;
 pub mod hash_order;
-pub mod listener;
+pub mod java_values;
+mod listener;
 mod listener_security;
 mod memory_budget;
 mod mirror_config;
@@ -72,6 +73,7 @@ pub use dynamic_validation::{DynamicSettingError, validate_dynamic_settings};
 pub use encoding::{EncodingError, unicode_text};
 pub use environment::EnvironmentSettings;
 pub use group_config::{built_in_assignor, group_number, validate_group_configs};
+pub use java_values::{duration_ms, parse_double};
 pub use listener::{AdvertisedAddress, Listener, SecurityProtocol};
 pub use memory_budget::MemoryBudget;
 pub use mirror_config::{

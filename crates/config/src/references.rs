@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
-use fancy_regex::Regex;
+use dohle_java_regex::JavaPattern;
 
 use crate::dynamic_rules::is_secret_of_store;
 use crate::encoding::{Contents, decode};
@@ -400,8 +400,8 @@ fn provider(
         Some("FileConfigProvider") => Ok(Provider::File { allowed: paths()? }),
         Some("DirectoryConfigProvider") => Ok(Provider::Directory { allowed: paths()? }),
         Some("EnvVarConfigProvider") => {
-            let allowed = get("param.allowlist.pattern").map(|pattern| format!("^(?:{pattern})$"));
-            let compiled = allowed.as_deref().map(Regex::new).transpose();
+            let allowed = get("param.allowlist.pattern").map(|it| it.to_string());
+            let compiled = allowed.as_deref().map(JavaPattern::stored).transpose();
             compiled.map_err(|error| {
                 ReferenceError::Provider(format!(
                     "{PROVIDERS}.{name}.param.allowlist.pattern: {error}"
@@ -557,7 +557,7 @@ impl Provider {
             }
             Self::Variable { allowed } => {
                 let matches = |pattern| {
-                    Regex::new(pattern).is_ok_and(|pattern| pattern.is_match(key).unwrap_or(false))
+                    JavaPattern::stored(pattern).is_ok_and(|it| it.matches_whole(key) == Some(true))
                 };
                 let is_allowed = allowed.as_deref().is_none_or(matches);
                 let value = is_allowed

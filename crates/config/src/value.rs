@@ -6,6 +6,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
+use crate::java_values::{duration_ms, parse_double};
+
 /// Why a value has the wrong type or is not among the valid ones, in Kafka's words.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum ValueError {
@@ -123,16 +125,6 @@ impl ConfigType {
             }
         })
     }
-}
-
-/// Accepts Java's decimal notations, including a type suffix, but neither NaN nor infinity.
-fn parse_double(text: &str) -> Option<f64> {
-    let digits = text.strip_suffix(['f', 'F', 'd', 'D']).unwrap_or(text);
-    if !digits.ends_with(|last: char| last.is_ascii_digit() || last == '.') {
-        return None;
-    }
-
-    digits.parse().ok()
 }
 
 fn parse_list(text: &str) -> Vec<String> {
@@ -428,59 +420,13 @@ impl OffsetReset {
         match text {
             "earliest" => Some(Self::Earliest),
             "latest" => Some(Self::Latest),
-            _ => iso_duration(&text.strip_prefix("by_duration:")?.to_ascii_uppercase())
-                .map(Self::ByDuration),
-        }
-    }
-}
-
-/// Parses `PnDTnHnMn.nS`. At least one part is required, and none may be negative.
-fn iso_duration(text: &str) -> Option<Duration> {
-    let text = text.strip_prefix('P')?;
-    match text.split_once('T') {
-        None => duration_parts(text, &[('D', 86_400)]),
-        Some((days, time)) => {
-            let days = if days.is_empty() {
-                Duration::ZERO
-            } else {
-                duration_parts(days, &[('D', 86_400)])?
-            };
-            days.checked_add(duration_parts(time, &[('H', 3600), ('M', 60), ('S', 1)])?)
-        }
-    }
-}
-
-/// Adds up one or more numbers, each followed by one of `units`, which come in order and with their lengths in seconds.
-fn duration_parts(mut text: &str, units: &[(char, u64)]) -> Option<Duration> {
-    let number = |digits: &str| {
-        if digits.starts_with('+') {
-            return None;
-        }
-
-        digits.parse::<u64>().ok()
-    };
-
-    let mut total = (!text.is_empty()).then_some(Duration::ZERO)?;
-    for (unit, seconds) in units {
-        let Some((amount, rest)) = text.split_once(*unit) else {
-            continue;
-        };
-
-        let (whole, nanoseconds) = match amount.split_once('.') {
-            None => (amount, 0),
-            Some((whole, fraction)) if *unit == 'S' && fraction.len() <= 9 => {
-                (whole, number(&format!("{fraction:0<9}"))?)
+            _ => {
+                let age_ms = duration_ms(text.strip_prefix("by_duration:")?)?;
+                let age = Duration::from_millis(age_ms.try_into().ok()?);
+                Some(Self::ByDuration(age))
             }
-            Some(_) => return None,
-        };
-
-        let part = Duration::from_secs(number(whole)?.checked_mul(*seconds)?)
-            + Duration::from_nanos(nanoseconds);
-        total = total.checked_add(part)?;
-        text = rest;
+        }
     }
-
-    text.is_empty().then_some(total)
 }
 
 #[cfg(test)]
@@ -576,10 +522,6 @@ mod tests {
             "by_duration:-P1D",
         ] {
             assert_eq!(OffsetReset::parse(bad), None, "{bad}");
-        }
-
-        for bad in ["P1DT", "P1.5D", "PT1S1M", "PT-1S", "P99999999999999999D"] {
-            assert_eq!(iso_duration(bad), None, "{bad}");
         }
     }
 }

@@ -10,5 +10,5 @@
 mod substitution;
 mod translation;
 
-pub use substitution::{JavaPattern, Substitution, SubstitutionError, UnknownGroups};
+pub use substitution::{JavaPattern, Separator, Substitution, SubstitutionError, UnknownGroups};
 pub use translation::{PatternError, translate};

@@ -1,4 +1,4 @@
-//! Matches and replaces as Java's regular expressions do, for the rules that map names to principals.
+//! Matches and replaces as Java's regular expressions do.
 
 use fancy_regex::{Captures, Regex};
 
@@ -62,10 +62,48 @@ impl JavaPattern {
         compile(&format!(r"\A(?:{})\z", translation::translate(pattern)?)).map(Self)
     }
 
+    /// Like [`Self::new`], for a pattern that may be stored. One that the library reads keeps the meaning that it has
+    /// there.
+    ///
+    /// # Errors
+    /// If it is malformed or not supported.
+    pub fn stored(pattern: &str) -> Result<Self, PatternError> {
+        compile(pattern)
+            .and_then(|_| compile(&format!(r"\A(?:{pattern})\z")))
+            .map(Self)
+            .or_else(|_| Self::new(pattern))
+    }
+
     /// Whether the pattern matches all of `text`. Returns `None` if finding out takes too long.
     #[must_use]
     pub fn matches_whole(&self, text: &str) -> Option<bool> {
         self.0.is_match(text).ok()
+    }
+}
+
+/// A regular expression in Java's syntax, at whose matches a text is divided.
+#[derive(Clone, Debug)]
+pub struct Separator(Regex);
+
+impl Separator {
+    /// Compiles a pattern.
+    ///
+    /// # Errors
+    /// If it is malformed or not supported.
+    pub fn new(pattern: &str) -> Result<Self, PatternError> {
+        compile(&translation::translate(pattern)?).map(Self)
+    }
+
+    /// Whether the pattern matches the empty text.
+    #[must_use]
+    pub fn may_be_empty(&self) -> bool {
+        self.0.is_match("").unwrap_or(false)
+    }
+
+    /// The parts between the matches. Returns `None` if finding them takes too long.
+    #[must_use]
+    pub fn split<'a>(&self, text: &'a str) -> Option<Vec<&'a str>> {
+        self.0.split(text).collect::<Result<_, _>>().ok()
     }
 }
 

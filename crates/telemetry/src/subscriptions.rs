@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use dohle_config::property::{Scope, properties};
 use dohle_config::{SettingError, Value};
+use dohle_java_regex::JavaPattern;
 use dohle_model::Uuid;
-use fancy_regex::Regex;
 
 use crate::client::Selectors;
 use crate::settings::Temporality;
@@ -30,7 +30,7 @@ pub(crate) struct Subscription {
     prefixes: Vec<String>,
     interval_ms: i32,
     /// The pattern of each selector. A client must match all of them.
-    patterns: BTreeMap<String, Regex>,
+    patterns: BTreeMap<String, JavaPattern>,
 }
 
 impl Subscription {
@@ -75,20 +75,16 @@ impl Subscription {
         self.patterns.iter().all(|(selector, pattern)| {
             // A match that backtracks too often ends with an error.
             selectors.iter().any(|(name, value)| {
-                name == selector && pattern.is_match(value.as_str()).unwrap_or(false)
+                name == selector && pattern.matches_whole(value.as_str()).unwrap_or(false)
             })
         })
     }
 }
 
 /// Reads `selector=regular expression`. The expression must match the whole value.
-fn parse_pattern(text: &str) -> Option<(String, Regex)> {
+fn parse_pattern(text: &str) -> Option<(String, JavaPattern)> {
     let (selector, expression) = text.split_once('=')?;
-    let pattern = Regex::new(&format!(
-        r"\A(?:{})\z",
-        expression.trim_end_matches('=').trim()
-    ))
-    .ok()?;
+    let pattern = JavaPattern::stored(expression.trim_end_matches('=').trim()).ok()?;
     Some((selector.trim().to_owned(), pattern))
 }
 

@@ -77,7 +77,7 @@ pub struct DeadLettersOptions {
     #[arg(long, conflicts_with = "resend")]
     json: bool,
 
-    /// Also send records that were perhaps sent before, or that are dated after their letter
+    /// Also send records that were perhaps sent before, are dated after their letter, or are not committed
     #[arg(long, requires = "resend")]
     include_uncertain: bool,
 }

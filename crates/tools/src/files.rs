@@ -6,7 +6,7 @@ use crate::tool::Failure;
 
 /// The failure for a file that cannot be opened or read.
 pub(crate) fn unreadable(path: &str, error: &std::io::Error) -> Failure {
-    Failure::File(format!("cannot read {path}: {error}"))
+    Failure::Unreadable(format!("cannot read {path}: {error}"))
 }
 
 /// The content of a file.
@@ -20,7 +20,8 @@ pub(crate) fn bytes(path: &str) -> Result<Vec<u8>, Failure> {
 
 /// The text of a file in UTF-8 or UTF-16, without the mark that editors on Windows put first.
 pub(crate) fn decode(path: &str, bytes: &[u8]) -> Result<String, Failure> {
-    dohle_config::unicode_text(bytes).map_err(|cause| Failure::Content(format!("{path}: {cause}")))
+    dohle_config::unicode_text(bytes)
+        .map_err(|cause| Failure::Unreadable(format!("{path}: {cause}")))
 }
 
 /// Like [`decode`], for a file with names, in which a character that was lost would name something else.
@@ -31,7 +32,7 @@ pub(crate) fn decode_names(path: &str, bytes: &[u8]) -> Result<String, Failure> 
         .zip(1..)
         .find(|(line, _)| line.contains(char::REPLACEMENT_CHARACTER))
     {
-        Some((_, number)) => Err(Failure::Content(format!(
+        Some((_, number)) => Err(Failure::Unreadable(format!(
             "{path}: line {number} is not UTF-8: save the file as UTF-8"
         ))),
         None => Ok(text),

@@ -32,7 +32,7 @@ pub(crate) fn connect(options: &Options, client_id: &str) -> Result<Admin, Failu
 
 /// Ends the tool for this `kind` of group.
 pub(crate) fn end_command(kind: &str, done: Result<(), Failure>, out: &mut dyn Write) -> Ended {
-    let status = if matches!(done, Err(Failure::Content(_))) {
+    let status = if matches!(done, Err(Failure::Unreadable(_) | Failure::Property(_))) {
         ExitCode::FAILURE
     } else {
         ExitCode::SUCCESS
@@ -40,12 +40,9 @@ pub(crate) fn end_command(kind: &str, done: Result<(), Failure>, out: &mut dyn W
 
     let cause = match done {
         Err(Failure::Client(error)) => error.to_string(),
-        Err(
-            failure @ (Failure::Text(_)
-            | Failure::Property(_)
-            | Failure::File(_)
-            | Failure::Content(_)),
-        ) => failure.message(),
+        Err(failure @ (Failure::Text(_) | Failure::Property(_) | Failure::Unreadable(_))) => {
+            failure.message()
+        }
         other => return other.map(|()| ExitCode::SUCCESS),
     };
 

@@ -20,7 +20,7 @@ const VERSION: &str = "version";
 pub(crate) fn read<T: DeserializeOwned>(path: &str, example: &str) -> Result<T, Failure> {
     let text = files::decode_names(path, &files::bytes(path)?)?;
     let (content, warnings) = parse(&text, example).map_err(|cause| {
-        Failure::Content(format!(
+        Failure::Unreadable(format!(
             "{path}: {cause}. The file must be JSON such as {example}"
         ))
     })?;

@@ -134,7 +134,7 @@ pub(crate) fn run(arguments: &[String], output: &mut Output<'_>) -> Ended {
         Ok(()) => return Ok(ExitCode::SUCCESS),
         // Refused by the cluster, and not by this tool.
         Err(Failure::Client(error)) => format!("java.util.concurrent.ExecutionException: {error}"),
-        Err(failure @ (Failure::Property(_) | Failure::File(_))) => failure.to_string(),
+        Err(failure @ (Failure::Property(_) | Failure::Unreadable(_))) => failure.to_string(),
         Err(other) => return Err(other),
     };
 

@@ -150,7 +150,7 @@ fn base_offset(path: &str) -> Result<i64, Failure> {
         .and_then(|stem| stem.parse().ok());
 
     offset.ok_or_else(|| {
-        Failure::File(format!(
+        Failure::Unreadable(format!(
             "{path}: the name must be the segment's first offset, such as {:020}",
             0
         ))

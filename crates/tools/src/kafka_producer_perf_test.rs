@@ -175,16 +175,18 @@ impl CommandLine {
             std::path::absolute(path)?.display()
         )?;
 
-        let delimiter = regex::Regex::new(&self.payload_delimiter)
+        let delimiter = dohle_java_regex::Separator::new(&self.payload_delimiter)
             .map_err(|error| Failure::text(format!("--payload-delimiter: {error}")))?;
         let mut samples: Vec<Bytes> = delimiter
             .split(&text)
+            .ok_or_else(|| Failure::text("--payload-delimiter takes too many steps"))?
+            .into_iter()
             .map(|sample| sample.to_owned().into())
             .collect();
         samples.pop_if(|last| last.is_empty());
 
         if samples.is_empty() {
-            return Err(Failure::File(format!("{path} is empty")));
+            return Err(Failure::Unreadable(format!("{path} is empty")));
         }
 
         writeln!(out, "Number of records read: {}", samples.len())?;

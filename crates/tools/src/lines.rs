@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dohle_client::{ProducerRecord, Properties};
-use regex::Regex;
+use dohle_java_regex::Separator;
 
 use crate::tool::Failure;
 use crate::tool_properties::{is_set, warn_of_unknown};
@@ -28,7 +28,7 @@ pub(crate) struct LineFormat {
     headers_separator: String,
     /// The separator of headers as a regular expression. `None` if it is not one or matches the empty text, as `|`
     /// does: then it stands for itself.
-    headers_pattern: Option<Regex>,
+    headers_pattern: Option<Separator>,
     headers_key_separator: String,
     /// A key, value or header equal to this is null.
     null_marker: Option<String>,
@@ -48,9 +48,9 @@ impl LineFormat {
             key_separator: text("key.separator", "\t"),
             headers_delimiter: text("headers.delimiter", "\t"),
             headers_separator: text("headers.separator", ","),
-            headers_pattern: Regex::new(&text("headers.separator", ","))
+            headers_pattern: Separator::new(&text("headers.separator", ","))
                 .ok()
-                .filter(|pattern| !pattern.is_match("")),
+                .filter(|pattern| !pattern.may_be_empty()),
             headers_key_separator: text("headers.key.separator", ":"),
             null_marker: properties.get("null.marker").map(str::to_owned),
             ignores_errors: is_set("ignore.error"),
@@ -153,7 +153,8 @@ impl LineFormat {
 
     fn headers(&self, text: &str, number: usize) -> Result<Vec<(String, Option<Bytes>)>, Failure> {
         let mut pairs: Vec<&str> = match &self.headers_pattern {
-            Some(pattern) => pattern.split(text).collect(),
+            Some(pattern) => (pattern.split(text))
+                .ok_or_else(|| Failure::text("headers.separator takes too many steps"))?,
             None => text.split(&self.headers_separator).collect(),
         };
 

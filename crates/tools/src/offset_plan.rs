@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 
 use dohle_client::admin::{Offsets, ResetTarget};
-use dohle_client::duration_ms;
+use dohle_config::duration_ms;
 use dohle_model::{InvalidTopicName, TopicName};
 
 use crate::options::Options;
@@ -16,10 +16,11 @@ pub(crate) type Plan = BTreeMap<String, Offsets>;
 
 /// Reads lines `group,topic,partition,offset`, or without the group if there is only one.
 pub(crate) fn read_plan(path: &str, only_group: Option<&str>) -> Result<Plan, Failure> {
-    let bytes = files::bytes(path)
-        .map_err(|_| Failure::File(format!("java.io.IOException: Unable to read file {path}")))?;
+    let bytes = files::bytes(path).map_err(|_| {
+        Failure::Unreadable(format!("java.io.IOException: Unable to read file {path}"))
+    })?;
     parse_plan(&files::decode_names(path, &bytes)?, only_group)
-        .map_err(|(line, cause)| Failure::Content(format!("{path}, line {line}: {cause}")))
+        .map_err(|(line, cause)| Failure::Unreadable(format!("{path}, line {line}: {cause}")))
 }
 
 /// Why a line of a plan is refused.
@@ -212,9 +213,9 @@ fn start_time(options: &Options) -> Result<Option<i64>, Failure> {
         return Ok(None);
     };
 
-    let period_ms =
-        duration_ms(period).ok_or_else(|| Failure::text("Text cannot be parsed to a Duration"))?;
-    Ok(Some(now_ms() - period_ms))
+    let period_ms = duration_ms(period)
+        .ok_or_else(|| Failure::Unreadable("Text cannot be parsed to a Duration".to_owned()))?;
+    Ok(Some(now_ms().saturating_sub(period_ms)))
 }
 
 #[cfg(test)]

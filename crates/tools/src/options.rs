@@ -185,7 +185,7 @@ impl Options {
         let first = values.next();
 
         match values.next() {
-            Some(_) => Err(Failure::text(format!(
+            Some(_) => Err(Failure::Unreadable(format!(
                 "Found multiple arguments for option {name}, but you asked for only one"
             ))),
             None => Ok(first),
@@ -198,9 +198,9 @@ impl Options {
             return Ok(None);
         };
 
-        let number = text
-            .parse()
-            .map_err(|_| Failure::text(format!("Cannot parse argument '{text}' of option {name}")));
+        let number = text.parse().map_err(|_| {
+            Failure::Unreadable(format!("Cannot parse argument '{text}' of option {name}"))
+        });
         number.map(Some)
     }
 

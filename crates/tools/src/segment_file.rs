@@ -62,7 +62,7 @@ impl SegmentFile {
     }
 
     fn damage(&self, cause: &dyn std::fmt::Display) -> Failure {
-        Failure::File(format!(
+        Failure::Unreadable(format!(
             "{}, position {}: {cause}",
             self.path, self.position
         ))

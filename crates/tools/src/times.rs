@@ -1,17 +1,17 @@
-//! Points in time and periods, as Kafka's tools read them.
+//! Points in time, as Kafka's tools read them.
 
-use chrono::DateTime;
+use chrono::{DateTime, NaiveDateTime};
 
 use crate::tool::Failure;
 
 /// The time of `2026-01-31T23:59:59.999`, in milliseconds since 1970. `Z`, `+hh:mm`, `+hhmm` or `+hh` may follow;
-/// without a zone it is UTC. The error has Java's words.
+/// without a zone it is UTC. As in Java, leading zeros may be missing, so `.5` means 5 ms. The error has Java's words.
 pub(crate) fn date_time(text: &str) -> Result<i64, Failure> {
-    let invalid = |reason: &str| Failure::Text(format!("java.text.ParseException: {reason}"));
+    let invalid = |reason| Failure::Unreadable(format!("java.text.ParseException: {reason}"));
     let Some((_, time)) = text.split_once('T') else {
-        return Err(invalid(
-            "Error parsing timestamp. It does not contain a 'T' according to ISO8601 format",
-        ));
+        let reason =
+            "Error parsing timestamp. It does not contain a 'T' according to ISO8601 format";
+        return Err(invalid(reason.to_owned()));
     };
 
     let zoned = if time.contains(['+', '-', 'Z']) {
@@ -19,24 +19,20 @@ pub(crate) fn date_time(text: &str) -> Result<i64, Failure> {
     } else {
         format!("{text}Z")
     };
-    let mut numeric = zoned.replace('Z', "+00:00");
-    match numeric
-        .rsplit(['+', '-'])
-        .next()
-        .filter(|zone| zone.is_ascii())
-        .map(str::len)
-    {
-        Some(2) => numeric += ":00",
-        Some(4) => numeric.insert(numeric.len() - 2, ':'),
-        _ => {}
-    }
 
-    // Without this, other numbers of digits would do.
-    let is_complete = numeric.len() == "2026-01-31T23:59:59.999+00:00".len();
-    match DateTime::parse_from_str(&numeric, "%Y-%m-%dT%H:%M:%S%.f%:z") {
-        Ok(time) if is_complete => Ok(time.timestamp_millis()),
-        _ => Err(invalid(&format!("Unparseable date: \"{zoned}\""))),
-    }
+    zoned_time(&zoned).ok_or_else(|| invalid(format!("Unparseable date: \"{zoned}\"")))
+}
+
+fn zoned_time(text: &str) -> Option<i64> {
+    let (seconds, rest) = text.trim().split_once('.')?;
+    let (milliseconds, zone) = rest.split_at(rest.find(['+', '-', 'Z'])?);
+    let milliseconds: u16 = milliseconds.trim_end().parse().ok()?;
+
+    let local = NaiveDateTime::parse_from_str(seconds, "%Y-%m-%dT%H:%M:%S").ok()?;
+    let time = DateTime::parse_from_str(&format!("{local}{zone}"), "%Y-%m-%d %H:%M:%S%#z").ok()?;
+    let is_leap_second = time.timestamp_subsec_millis() > 0;
+    (milliseconds < 1000 && !is_leap_second)
+        .then(|| time.timestamp_millis() + i64::from(milliseconds))
 }
 
 /// A time in milliseconds since 1970 as in the logs of Kafka's tools, `2026-01-31 23:59:59,999`, in UTC.
@@ -133,6 +129,8 @@ mod tests {
             ("2000-02-29T01:30:00.500+0130", 951_782_400_500),
             ("2000-02-28T23:00:00.500-01", 951_782_400_500),
             ("2000-02-28T23:00:00.000Z", 951_778_800_000),
+            ("2026-1-3T4:5:6.7", 1_767_413_106_007),
+            (" 2026-01-31T23:59:59.999 ", 1_769_903_999_999),
         ] {
             assert_eq!(date_time(text).unwrap(), milliseconds, "{text}");
         }
@@ -149,6 +147,9 @@ mod tests {
             "2000-13-01T00:00:00.000",
             "2026-02-31T00:00:00.000Z",
             "2000-01-01Tnoon",
+            "2026-01-31T23:59:60.000",
+            "2026-01-31T23:59:59.123456",
+            "2026-01-31T23:59:59.999+5",
         ] {
             let message = date_time(wrong).unwrap_err().to_string();
             assert!(

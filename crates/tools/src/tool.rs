@@ -36,13 +36,10 @@ pub(crate) enum Failure {
     /// A property of the client cannot be used.
     #[error(transparent)]
     Property(#[from] PropertyError),
-    /// A file that the user names cannot be read.
+    /// An argument, or a file that it names, cannot be read. That is a failure even in a tool that reports other errors
+    /// with the status 0.
     #[error("{0}")]
-    File(String),
-    /// A file has content that cannot be used. That is a failure even in a tool that reports other errors with the
-    /// status 0.
-    #[error("{0}")]
-    Content(String),
+    Unreadable(String),
     /// The output cannot be written.
     #[error(transparent)]
     Output(#[from] std::io::Error),
@@ -111,8 +108,7 @@ pub(crate) fn end(ended: Ended, output: &mut Output<'_>) -> ExitCode {
         Failure::Help(text) => write!(output.out, "{text}"),
         Failure::Usage(text) => write!(output.err, "{text}"),
         Failure::Text(_)
-        | Failure::File(_)
-        | Failure::Content(_)
+        | Failure::Unreadable(_)
         | Failure::Property(_)
         | Failure::Client(_)
         | Failure::Output(_) => {
@@ -182,7 +178,7 @@ pub(crate) fn client_properties(path: &str) -> Result<Properties, Failure> {
 /// Reads a file of properties.
 pub(crate) fn read_properties(path: &str) -> Result<Properties, Failure> {
     Properties::from_file(&files::bytes(path)?)
-        .map_err(|error| Failure::File(format!("{path}: {error}")))
+        .map_err(|error| Failure::Unreadable(format!("{path}: {error}")))
 }
 
 /// Prepares to connect to the brokers of `--bootstrap-server`.

@@ -573,6 +573,14 @@ fn warnings(queue: &Queue) -> Result<()> {
         "the warnings",
         &[],
         &warned("dead-letters --group workers --resend jobs:0:0")?,
+    )?;
+
+    has(
+        &queue.fail(RESEND)?.output,
+        &[
+            "Skipped jobs:0:2: Its transaction was aborted",
+            "Skipped jobs:0:4: Its transaction",
+        ],
     )
 }
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use dohle_config::duration_ms;
 use dohle_seams::WallClock;
 use dohle_seams::live::LiveClock;
 
 use super::Start;
-use crate::periods::duration_ms;
 use crate::properties::{Properties, PropertyError};
 
 /// The shortest time for which a recommended follower is read. A recommendation must outlast the lookup that follows

@@ -72,9 +72,9 @@ fn in_library_syntax(pattern: &str) -> Result<String, String> {
     }
 
     check(pattern.to_owned()).or_else(|error| {
-        // A whole name has to match anyway, and Java's `$` would need a look-ahead.
-        let open_ended = pattern.strip_suffix('$').filter(|it| !it.ends_with('\\'));
-        let translated = translate(open_ended.unwrap_or(pattern)).ok();
+        // Names have no line ends, for which Java's `$` needs a look-ahead.
+        let translated = translate("$").and_then(|end| Ok(translate(pattern)?.replace(&end, "$")));
+        let translated = translated.ok();
         translated.and_then(|it| check(it).ok()).ok_or(error)
     })
 }

@@ -171,7 +171,7 @@ pub(super) async fn alter(
 
     let mut values = Vec::new();
     for (key, value) in &changes.set {
-        let Ok(number) = value.parse() else {
+        let Some(number) = dohle_config::parse_double(value) else {
             return Err(Failure::text(format!(
                 "Cannot parse quota configuration value for {key}: {value}"
             )));

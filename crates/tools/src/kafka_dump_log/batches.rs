@@ -52,9 +52,9 @@ impl View {
                 continue;
             }
 
-            for record in records(&batch)
-                .map_err(|error| Failure::File(format!("{path}, position {position}: {error}")))?
-            {
+            for record in records(&batch).map_err(|error| {
+                Failure::Unreadable(format!("{path}, position {position}: {error}"))
+            })? {
                 if record.offset != previous.wrapping_add(1) {
                     findings.add(
                         "Non-consecutive offsets in ",
@@ -146,7 +146,7 @@ fn title(path: &str) -> Result<String, Failure> {
             Some((Ok(offset), Ok(epoch))) => {
                 Ok(format!("Snapshot end offset: {offset}, epoch: {epoch}"))
             }
-            _ => Err(Failure::File(format!(
+            _ => Err(Failure::Unreadable(format!(
                 "{path}: the name of a snapshot is OFFSET-EPOCH.checkpoint"
             ))),
         },

@@ -78,7 +78,7 @@ impl Index {
 
     fn check(&self, path: &str, out: &mut dyn Write) -> Result<(), Failure> {
         if !self.is_sane {
-            return Err(Failure::File(format!(
+            return Err(Failure::Unreadable(format!(
                 "Corrupt index found: {path} ends with an incomplete or misplaced entry. Delete it while the broker is shut down."
             )));
         }

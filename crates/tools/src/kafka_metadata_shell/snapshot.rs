@@ -56,7 +56,7 @@ pub(super) fn read(path: &str) -> Result<Snapshot, Failure> {
 }
 
 fn unfit(path: &str, cause: &dyn std::fmt::Display) -> Failure {
-    Failure::File(format!(
+    Failure::Unreadable(format!(
         "{path} is no snapshot of the metadata: {cause}. Use a file __cluster_metadata-0/*.checkpoint."
     ))
 }

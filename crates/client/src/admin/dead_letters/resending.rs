@@ -364,6 +364,12 @@ impl DeadLetters {
             }
         };
 
+        if !progress.includes_uncertain && self.is_uncommitted(&letter.record).await? {
+            let reason = format!("Its transaction was aborted, or may be open. {OVERRIDE}");
+            progress.skip(letter, &reason);
+            return Ok(None);
+        }
+
         let original = match self.source_of(&letter.record).await? {
             Some(source) if !is_copy => {
                 source

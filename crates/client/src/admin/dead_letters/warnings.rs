@@ -91,17 +91,24 @@ impl DeadLetters {
             .then_some(warning))
     }
 
+    /// Whether a record belongs to a transaction that was aborted, or is not known to be committed.
+    pub(super) async fn is_uncommitted(
+        &mut self,
+        record: &RecordName,
+    ) -> Result<bool, ClientError> {
+        match self.source_of(record).await? {
+            Some(source) => source.is_uncommitted(record.partition, record.offset).await,
+            None => Ok(false),
+        }
+    }
+
     async fn warn_of_transactions(
         &mut self,
         letters: &[DeadLetter],
     ) -> Result<Option<String>, ClientError> {
         let mut uncommitted: Vec<&RecordName> = Vec::new();
         for DeadLetter { record, .. } in letters {
-            if let Some(source) = self.source_of(record).await?
-                && source
-                    .is_uncommitted(record.partition, record.offset)
-                    .await?
-            {
+            if self.is_uncommitted(record).await? {
                 uncommitted.push(record);
             }
         }
@@ -109,8 +116,8 @@ impl DeadLetters {
         let count = counted(uncommitted.len(), "record");
         Ok(uncommitted.first().map(|first| {
             format!(
-                "Readers of committed records also receive {count} whose transaction was aborted or may be open, \
-                 beginning with {first}."
+                "There is a letter for {count} whose transaction was aborted or may be open, beginning with {first}. \
+                 Such records are only sent with --include-uncertain, because all readers would receive them."
             )
         }))
     }
