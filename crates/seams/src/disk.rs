@@ -181,8 +181,8 @@ pub trait DiskFile: Send + Sync + Debug {
     /// Returns `StorageFull`, or another error of the disk.
     fn reserve(&self, from: u64, to: u64) -> io::Result<()>;
 
-    /// Whether a region is in the page cache, so that reading or sending it does not wait for the disk. Where the system
-    /// cannot count its pages, this is an estimate from a few of them. Cheap, and never blocks.
+    /// Whether a region is in the page cache, so that reading or sending it does not wait for the disk. Where the
+    /// system cannot count its pages, this is an estimate from a few of them. Cheap, and never blocks.
     fn is_in_memory(&self, position: u64, size_bytes: usize) -> bool;
 
     /// Loads a region into the page cache, and starts reading ahead beyond it. Blocks.

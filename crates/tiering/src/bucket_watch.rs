@@ -131,13 +131,20 @@ impl BucketWatch {
         }
     }
 
-    /// Every start waits for a renewal of the token, which is no problem unless it lasts, or is refused.
+    /// Every start waits for a renewal of the token, which is no problem unless it lasts, is refused, or has no token
+    /// to begin with.
     fn renewal_problem(&self) -> Option<TieringError> {
         let failures = self.services.renewal_failures.lock().clone();
-        let problem = failures.map_or(TieringError::NotReady, |failures| failures.last);
+        let missing = self.services.store.get().and_then(|it| it.missing_token());
+        let problem = failures.map(|it| it.last).or(missing);
+        let problem = problem.unwrap_or(TieringError::NotReady);
 
-        let has_lasted = self.started.elapsed() >= self.renewal_wait_max() + EPOCH_DELAY_MAX;
-        (has_lasted || matches!(problem, TieringError::OtherAddresses(_))).then_some(problem)
+        let patience = match problem {
+            TieringError::OtherAddresses(_) => Duration::ZERO,
+            TieringError::MissingToken(_) => EPOCH_DELAY_MAX,
+            _ => self.renewal_wait_max() + EPOCH_DELAY_MAX,
+        };
+        (self.started.elapsed() >= patience).then_some(problem)
     }
 
     /// Checks the bucket until it has passed once, and afterwards only that it answers and who owns it.

@@ -78,6 +78,8 @@ pub(crate) struct KnownTokens {
     newest: watch::Sender<BucketTokens>,
     /// Whether the object had the time of a claim when it was last read.
     is_freshly_claimed: AtomicBool,
+    /// Whether the object was missing when it was last read.
+    is_missing: AtomicBool,
     /// See [`Store::doubt_count`].
     doubt_count: AtomicU32,
     /// Whether this broker has stored the addresses of its controllers.
@@ -92,6 +94,7 @@ impl KnownTokens {
             at_start,
             newest: watch::Sender::new(at_start),
             is_freshly_claimed: AtomicBool::new(false),
+            is_missing: AtomicBool::new(false),
             doubt_count: AtomicU32::new(0),
             has_written_addresses: AtomicBool::new(false),
         }
@@ -156,6 +159,7 @@ impl Store {
         let key = self.key(TOKEN);
         let before = known.get();
         let object = self.bucket().get(&key).await?;
+        known.is_missing.store(object.is_none(), Ordering::Release);
 
         let parse = |bytes: &[u8]| {
             let mut words = str::from_utf8(bytes).ok()?.split_whitespace();
@@ -229,6 +233,14 @@ impl Store {
         self.tokens
             .as_ref()
             .map_or(0, |known| known.doubt_count.load(Ordering::Acquire))
+    }
+
+    /// The error for a bucket that has no token, although the cluster had one before this broker's start. The metadata
+    /// alone explains that until the first renewal.
+    pub(crate) fn missing_token(&self) -> Option<TieringError> {
+        let known = self.tokens.as_ref()?;
+        let is_missing = known.is_inherited() && known.is_missing.load(Ordering::Acquire);
+        is_missing.then(|| TieringError::MissingToken(self.key(TOKEN)))
     }
 
     /// Reads the token, and returns why it forbids writes, if it does.

@@ -69,8 +69,8 @@ pub trait SharePersister: Clone + Send + Sync + 'static {
         partitions: &[(TopicId, PartitionIndex)],
     ) -> impl Future<Output = BTreeMap<(TopicId, PartitionIndex), Result<LeaderEpoch, GroupError>>> + Send;
 
-    /// If the group starts at `latest`, asks the leaders of partitions for their ends and epochs. A partition is missing
-    /// if no leader names them.
+    /// If the group starts at `latest`, asks the leaders of partitions for their ends and epochs. A partition is
+    /// missing if no leader names them.
     fn latest_offsets(
         &self,
         group_id: &str,

@@ -52,8 +52,8 @@ impl LogReader {
         }
     }
 
-    /// Like [`Self::load`], for a consumer: also ends the slice before its first damaged batch. Returns the bytes of the
-    /// slice if that has taken a copy of them.
+    /// Like [`Self::load`], for a consumer: also ends the slice before its first damaged batch. Returns the bytes of
+    /// the slice if that has taken a copy of them.
     ///
     /// # Errors
     /// Returns [`ReadError::NotInMemory`] if this needs a thread that may wait, the disk's error, or an error of the

@@ -55,7 +55,9 @@ impl PartitionLog {
     }
 
     fn end_as_text(&self) -> String {
-        let epoch = self.reader.latest_epoch().map_or(-1, |epoch| epoch.0);
-        format!("{epoch} {}\n", self.reader.log_end_offset())
+        // The latest leader epoch may have no record, and a start forgets such an epoch.
+        let end = self.reader.log_end_offset();
+        let epoch = self.reader.leader_epoch_at(end.plus(-1));
+        format!("{} {end}\n", epoch.map_or(-1, |epoch| epoch.0))
     }
 }
