@@ -221,8 +221,7 @@ pub(crate) fn delete_acls(
     let mut match_count = 0;
     for filter in &request.filters {
         let filter = acl_filter(filter);
-        let selected: Vec<(Uuid, &Acl)> =
-            acls.iter().filter(|(_, acl)| filter.matches(acl)).collect();
+        let selected = acls.selected_by(&filter);
         let matching_acls = selected.iter().map(|(_, acl)| described(acl)).collect();
         match_count += selected.len();
         removed.extend(selected);

@@ -463,15 +463,7 @@ impl Compaction {
                 }
 
                 PlainBatch::new(scan.bytes(&header)?)
-                    .and_then(|batch| {
-                        batch.for_each(|record| {
-                            if let Some(key) = record.key
-                                && record.offset >= self.start.0
-                            {
-                                keys.offsets.set(key, Offset(record.offset));
-                            }
-                        })
-                    })
+                    .and_then(|batch| keys.offsets.add(&batch))
                     .map_err(|error| damaged(&error.to_string()))?;
 
                 keys.end = Offset(header.last_offset() + 1);
@@ -679,12 +671,12 @@ impl Compaction {
         }
 
         let tombstones_expire = self.has_expired(header);
-        PlainBatch::new(batch)?.retain(self.delete_horizon_ms(), |record| {
-            record.key.is_some_and(|key| {
-                let latest = keys.offsets.latest(key);
-                latest.is_none_or(|latest| latest.0 <= record.offset)
-                    && (record.has_value || !tombstones_expire)
-            })
+        let batch = PlainBatch::new(batch)?;
+        let mut are_latest = keys.offsets.are_latest(&batch)?.into_iter();
+
+        batch.retain(self.delete_horizon_ms(), |record| {
+            let is_latest = are_latest.next().expect("both walk the same records");
+            is_latest && (record.has_value || !tombstones_expire)
         })
     }
 }

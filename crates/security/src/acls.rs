@@ -7,7 +7,7 @@ use dohle_model::Uuid;
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 use crate::resource_acls::{Host, ResourceAcls, change};
-use crate::{Operation, PatternType, Permission, ResourceType};
+use crate::{AclBindingFilter, Operation, PatternType, Permission, ResourceType};
 
 /// The name, principal or host that stands for all.
 pub(crate) const ANY: &str = "*";
@@ -72,7 +72,7 @@ impl Acls {
         }
 
         let acl = Arc::new(acl);
-        self.change_acls_like(&acl, |acls| acls.insert(&acl));
+        self.change_acls_like(&acl, |acls| acls.insert(id, &acl));
 
         match Host::of(&acl) {
             Host::Other(_) => self.without_address.insert_mut(id),
@@ -90,7 +90,7 @@ impl Acls {
         self.by_id.remove_mut(&id);
         self.without_address.remove_mut(&id);
         self.for_networks.remove_mut(&id);
-        self.change_acls_like(&acl, |acls| acls.remove(&acl));
+        self.change_acls_like(&acl, |acls| acls.remove(id, &acl));
         Some(acl)
     }
 
@@ -124,6 +124,28 @@ impl Acls {
     /// All ACLs with their ids.
     pub fn iter(&self) -> impl Iterator<Item = (Uuid, &Acl)> {
         self.by_id.iter().map(|(id, acl)| (*id, &**acl))
+    }
+
+    /// The ACLs that a filter selects, in the order of their ids. A filter with a name reads no ACLs that are for other
+    /// resources, or for another principal than its own.
+    #[must_use]
+    pub fn selected_by(&self, filter: &AclBindingFilter) -> Vec<(Uuid, &Acl)> {
+        let is_selected = |(_, acl): &(Uuid, &Acl)| filter.matches(acl);
+        let Some(name) = &filter.name else {
+            return self.iter().filter(is_selected).collect();
+        };
+
+        // A pattern also matches its own name.
+        let mut selected: Vec<_> = self
+            .by_resource
+            .keys()
+            .flat_map(|resource| self.matching(*resource, name))
+            .flat_map(|acls| acls.with_ids(filter.principal.as_deref()))
+            .filter(is_selected)
+            .collect();
+        selected.sort_unstable_by_key(|(id, _)| *id);
+
+        selected
     }
 
     /// Whether an ACL has this id.
@@ -177,7 +199,7 @@ impl Acls {
     pub(crate) fn matching<'a>(
         &'a self,
         resource: ResourceType,
-        name: &'a str,
+        name: &str,
     ) -> impl Iterator<Item = &'a ResourceAcls> {
         let names = self.by_resource.get(&resource);
         let any = (name != ANY).then_some(ANY);
@@ -198,13 +220,13 @@ impl Acls {
 
 /// Finds the entries whose key is a prefix of a name, the longest first. Each step leaves out all keys that differ from
 /// the name at the same place, so that many ACLs for other names cost nothing.
-struct Prefixes<'a> {
+struct Prefixes<'a, 'n> {
     names: &'a RedBlackTreeMapSync<String, ResourceAcls>,
     /// The longest prefix of the name that may still be a key.
-    rest: Option<&'a str>,
+    rest: Option<&'n str>,
 }
 
-impl<'a> Iterator for Prefixes<'a> {
+impl<'a> Iterator for Prefixes<'a, '_> {
     type Item = &'a ResourceAcls;
 
     fn next(&mut self) -> Option<&'a ResourceAcls> {
@@ -349,6 +371,39 @@ mod tests {
                 expected.sort_unstable();
                 assert_eq!(found, expected, "{name}");
             }
+        }
+    }
+
+    #[test]
+    fn filter_selects_what_a_comparison_of_every_acl_does() {
+        let names = ["*", "o", "ord", "orders", "other"];
+        let principals = ["User:alice", "User:*", "alice"];
+
+        let mut acls = Acls::default();
+        for number in 0..120_usize {
+            let pattern = [PatternType::Literal, PatternType::Prefixed][number % 2];
+            let acl = Acl {
+                resource: [ResourceType::Topic, ResourceType::Group][number / 2 % 2],
+                principal: principals[number % 3].to_owned(),
+                ..acl(pattern, names[number % 5])
+            };
+            acls.insert(Uuid([(number * 7) as u8; 16]), acl);
+        }
+        acls.remove(Uuid([7; 16]));
+
+        for number in 0..240_usize {
+            let filter = AclBindingFilter {
+                resource: 1 + (number % 2) as i8,
+                name: names.get(number / 2 % 6).map(ToString::to_string),
+                pattern: 1 + (number / 12 % 4) as i8,
+                principal: principals.get(number / 48).map(ToString::to_string),
+                host: None,
+                operation: 1,
+                permission: 1,
+            };
+
+            let expected: Vec<_> = acls.iter().filter(|(_, acl)| filter.matches(acl)).collect();
+            assert_eq!(acls.selected_by(&filter), expected, "{filter:?}");
         }
     }
 

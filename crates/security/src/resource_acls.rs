@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 
+use dohle_model::Uuid;
 use rpds::RedBlackTreeMapSync;
 
 use crate::acls::ANY;
@@ -36,37 +37,33 @@ impl Host {
     }
 }
 
-fn principal_of(acl: &Acl) -> Principal {
-    let (kind, name) = acl
-        .principal
-        .split_once(':')
-        .unwrap_or((&acl.principal, ""));
+fn principal_of(text: &str) -> Principal {
+    let (kind, name) = text.split_once(':').unwrap_or((text, ""));
     Principal::new(kind, name)
 }
 
-/// The ACLs by host. Each list is sorted, and short: its ACLs differ in operation and permission.
-type ByHost = RedBlackTreeMapSync<Host, Vec<Arc<Acl>>>;
+/// The ACLs and their ids by host. Each list is sorted, and short: its ACLs differ in operation and permission.
+type ByHost = RedBlackTreeMapSync<Host, Vec<(Uuid, Arc<Acl>)>>;
 
 /// The ACLs with one resource type, pattern type and name. Clones share their data.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ResourceAcls(RedBlackTreeMapSync<Principal, ByHost>);
 
 impl ResourceAcls {
-    pub(crate) fn insert(&mut self, acl: &Arc<Acl>) {
-        change(&mut self.0, &principal_of(acl), |by_host| {
+    pub(crate) fn insert(&mut self, id: Uuid, acl: &Arc<Acl>) {
+        change(&mut self.0, &principal_of(&acl.principal), |by_host| {
             change(by_host, &Host::of(acl), |acls| {
-                acls.insert(acls.partition_point(|other| other < acl), Arc::clone(acl));
+                let place =
+                    acls.partition_point(|(other_id, other)| (other, *other_id) < (acl, id));
+                acls.insert(place, (id, Arc::clone(acl)));
             });
         });
     }
 
-    /// Removes one of the ACLs that are equal to `acl`.
-    pub(crate) fn remove(&mut self, acl: &Arc<Acl>) {
-        change(&mut self.0, &principal_of(acl), |by_host| {
+    pub(crate) fn remove(&mut self, id: Uuid, acl: &Acl) {
+        change(&mut self.0, &principal_of(&acl.principal), |by_host| {
             change(by_host, &Host::of(acl), |acls| {
-                if let Ok(place) = acls.binary_search(acl) {
-                    acls.remove(place);
-                }
+                acls.retain(|(other, _)| *other != id);
             });
         });
     }
@@ -74,17 +71,29 @@ impl ResourceAcls {
     pub(crate) fn contains(&self, acl: &Acl) -> bool {
         let acls = self
             .0
-            .get(&principal_of(acl))
+            .get(&principal_of(&acl.principal))
             .and_then(|by_host| by_host.get(&Host::of(acl)));
-        acls.is_some_and(|acls| acls.iter().any(|other| **other == *acl))
+        acls.is_some_and(|acls| acls.iter().any(|(_, other)| **other == *acl))
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Acl> {
-        self.0
-            .values()
+        self.with_ids(None).map(|(_, acl)| acl)
+    }
+
+    /// The ACLs with their ids: those that name `principal`, or all.
+    pub(crate) fn with_ids<'a>(
+        &'a self,
+        principal: Option<&str>,
+    ) -> impl Iterator<Item = (Uuid, &'a Acl)> + use<'a> {
+        let of_one = principal.and_then(|text| self.0.get(&principal_of(text)));
+        let of_all = principal.is_none().then(|| self.0.values());
+
+        of_one
+            .into_iter()
+            .chain(of_all.into_iter().flatten())
             .flat_map(|by_host| by_host.values())
             .flatten()
-            .map(|acl| &**acl)
+            .map(|(id, acl)| (*id, &**acl))
     }
 
     /// The ACLs that concern a client. Those for networks count only `with_networks`.
@@ -112,13 +121,16 @@ impl ResourceAcls {
         let of_principal = [self.0.get(principal), self.0.get(&*ALL_USERS)]
             .into_iter()
             .flatten();
-        of_principal.flat_map(of_host).flatten().map(|acl| &**acl)
+        of_principal
+            .flat_map(of_host)
+            .flatten()
+            .map(|(_, acl)| &**acl)
     }
 }
 
 /// The ACLs for the networks that contain an address. Takes one look for each length of prefix in use, however many
 /// networks there are.
-fn of_networks(by_host: &ByHost, address: IpAddr) -> impl Iterator<Item = &Vec<Arc<Acl>>> {
+fn of_networks(by_host: &ByHost, address: IpAddr) -> impl Iterator<Item = &Vec<(Uuid, Arc<Acl>)>> {
     let length_from = move |prefix_bits: u8| match by_host
         .range(Host::Network(Cidr::lowest(prefix_bits))..)
         .next()

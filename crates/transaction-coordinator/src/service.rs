@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dohle_coordinator_runtime::{
     CoordinatorError, CoordinatorRuntime, PartitionLogs, ReplyFuture, Responder, RuntimeConfig,
-    partition_for,
+    join_all, partition_for,
 };
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_open_transactions_response::OpenTransaction;
@@ -19,7 +19,7 @@ use dohle_protocol::messages::{
 };
 use dohle_seams::Environment;
 use dohle_security::ClientIdentity;
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::BoxFuture;
 use regex::Regex;
 use tokio::time::sleep;
 

@@ -17,6 +17,7 @@ use std::sync::atomic::AtomicI64;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use dohle_coordinator_runtime::join_all;
 use dohle_group_coordinator::{GroupCoordinator, GroupSummary};
 use dohle_metadata::Image;
 use dohle_model::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId};
@@ -25,7 +26,6 @@ use dohle_protocol::messages::describe_lag_request::{LagPartition, LagTopic};
 use dohle_protocol::messages::describe_lag_response::{LagPartitionResult, LagTopicResult};
 use dohle_protocol::messages::{DescribeLagRequest, DescribeLagResponse};
 use dohle_replication::{NextRecord, Partition, PartitionError, ReplicaManager, run_for_topics};
-use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, timeout_at};

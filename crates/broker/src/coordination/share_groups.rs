@@ -8,6 +8,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use dohle_config::{OffsetReset, ServerConfig, ShareGroupConfig};
+use dohle_coordinator_runtime::join_all;
 use dohle_group_coordinator::{
     GroupCoordinator, GroupError, InitialPosition, OffsetsBackup, SharePersister,
 };
@@ -24,7 +25,6 @@ use dohle_share_coordinator::{
     InitialState, SharePartitionKey, ShareStateError, StateSummary, StateUpdate,
     UNINITIALIZED_DELIVERY_COMPLETE_COUNT, UNINITIALIZED_START_OFFSET,
 };
-use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use crate::coordination::lag::leader_epochs::Leadership;

@@ -1,6 +1,7 @@
 //! AddPartitionsToTxn (API key 24): lets a producer's transaction include partitions. Sent by clients, and from version
 //! 4 on by brokers for them.
 
+use dohle_coordinator_runtime::join_all;
 use dohle_model::{PartitionIndex, TopicName};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::add_partitions_to_txn_request::{
@@ -12,7 +13,6 @@ use dohle_protocol::messages::add_partitions_to_txn_response::{
 use dohle_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 use dohle_security::Operation;
 use dohle_transaction_coordinator::{Partitions, ProducerIdAndEpoch};
-use futures_util::future::join_all;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;

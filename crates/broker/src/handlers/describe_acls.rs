@@ -74,12 +74,8 @@ pub(crate) fn respond(
         });
     }
 
-    let mut acls: Vec<&Acl> = image
-        .acls()
-        .iter()
-        .map(|(_, acl)| acl)
-        .filter(|acl| filter.matches(acl))
-        .collect();
+    let selected = image.acls().selected_by(&filter);
+    let mut acls: Vec<&Acl> = selected.into_iter().map(|(_, acl)| acl).collect();
     acls.sort_unstable();
 
     let resource = |acl: &Acl| (acl.resource, acl.pattern, acl.name.clone());

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use dohle_coordinator_runtime::join_all;
 use dohle_group_coordinator::GroupSummary;
 use dohle_model::TopicId;
 use dohle_protocol::ErrorCode;
@@ -13,7 +14,6 @@ use dohle_protocol::messages::describe_group_lag_response::{
 };
 use dohle_protocol::messages::{DescribeGroupLagRequest, DescribeGroupLagResponse};
 use dohle_security::{Operation, ResourceType};
-use futures_util::future::join_all;
 use tokio::task::coop::consume_budget;
 
 use super::{Answer, RequestContext};

@@ -7,12 +7,12 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use dohle_coordinator_runtime::join_all;
 use dohle_group_coordinator::{GroupCoordinator, RebalanceHistory};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_rebalances_response::GroupRebalances;
 use dohle_protocol::messages::{DescribeRebalancesRequest, DescribeRebalancesResponse};
 use dohle_security::{Operation, ResourceType};
-use futures_util::future::join_all;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;

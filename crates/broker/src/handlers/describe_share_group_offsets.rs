@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use dohle_coordinator_runtime::join_all;
 use dohle_metadata::features::has_share_groups;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestTopic as RequestedTopic;
@@ -14,7 +15,6 @@ use dohle_protocol::messages::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
 };
 use dohle_security::Operation;
-use futures_util::future::join_all;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::{Access, message};

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use dohle_coordinator_runtime::join_all;
 use dohle_model::{LeaderEpoch, Offset, PartitionIndex};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -14,7 +15,6 @@ use dohle_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use dohle_replication::{Partition, run_for_topics};
 use dohle_security::Operation;
 use dohle_tiering::RemoteLogManager;
-use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::{Answer, RequestContext};

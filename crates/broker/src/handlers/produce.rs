@@ -15,9 +15,7 @@ use dohle_protocol::produce::{
     PartitionOutcome, ProducePartition, ProduceTopic, ProduceView, encode_response,
 };
 use dohle_protocol::record_batch::BatchHeader;
-use dohle_protocol::validation::{
-    ValidatedBatch, ValidationError, ValidationRules, validate_small,
-};
+use dohle_protocol::validation::{ValidatedBatch, ValidationError, ValidationRules};
 use dohle_protocol::{ApiKey, ErrorCode, VersionRange};
 use dohle_quotas::throttle_time_ms;
 use dohle_replication::{
@@ -31,7 +29,7 @@ use super::{NotHandled, RequestContext, response_writer};
 use crate::accounting::metering::Meter;
 use crate::authorization::access::Access;
 use crate::coordination::transactional_appends::TransactionalRequest;
-use crate::records::large_batches::validation_rules;
+use crate::records::large_batches::{validate_at_once, validation_rules};
 use crate::request::context::ClientListener;
 use crate::request::leader_hints::LeaderHints;
 use crate::state::BrokerState;
@@ -79,9 +77,6 @@ impl ProduceTurn {
         });
     }
 }
-
-/// Compressed records up to this size are validated immediately, which takes a few milliseconds.
-const VALIDATED_AT_ONCE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The state of a request after the first validations.
 pub(crate) enum Validation<'a> {
@@ -436,7 +431,7 @@ fn check(
 
     let rules = validation_rules(partition.topic_partition(), &partition.config(), version);
 
-    match validate_small(&records, &rules, now_ms, VALIDATED_AT_ONCE_BYTES_MAX) {
+    match validate_at_once(&records, &rules, now_ms) {
         Some(Ok(batch)) => Ok((partition, Batch::Validated(batch))),
         Some(Err(error)) => Err(invalid(context, error, &partition)),
         None => Ok((partition, Batch::Large(records, rules))),

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use dohle_coordinator_runtime::join_all;
 use dohle_protocol::{ErrorCode, Request};
 use dohle_security::Operation;
 use dohle_share_coordinator::{SharePartitionKey, ShareStateError};
-use futures_util::future::join_all;
 
 use super::{Answer, RequestContext};
 use crate::authorization::access::{Access, message};

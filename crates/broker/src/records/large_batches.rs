@@ -1,5 +1,5 @@
-//! The rules by which batches are validated, and the validation of those that decompress to unusually large sizes: on
-//! the pool for blocking work, and only a few at a time.
+//! The rules by which batches are validated, and the validation of those that would hold up a worker: on the pool for
+//! blocking work, and only a few at a time.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dohle_config::{CompressionType, MemoryBudget, TimestampType, TopicConfig};
 use dohle_model::TopicPartition;
 use dohle_protocol::compression::Compression;
-use dohle_protocol::record_batch::{BatchError, DECOMPRESSED_BYTES_MAX};
+use dohle_protocol::record_batch::{BatchError, BatchHeader, DECOMPRESSED_BYTES_MAX};
 use dohle_protocol::validation::{
     ValidatedBatch, ValidationError, ValidationRules, validate_small,
 };
@@ -15,6 +15,31 @@ use dohle_seams::{Offload, OffloadExt};
 use tokio::sync::Semaphore;
 
 use crate::accounting::metering::Meter;
+
+/// Compressed records up to this size are validated immediately, which takes a few milliseconds.
+const VALIDATED_AT_ONCE_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Records up to this size are recompressed immediately, which takes a millisecond with gzip.
+const RECOMPRESSED_AT_ONCE_BYTES_MAX: usize = 64 * 1024;
+
+/// Validates a batch on the calling worker. Returns `None` if it is one for the [`LargeBatchValidator`].
+pub(crate) fn validate_at_once(
+    records: &Bytes,
+    rules: &ValidationRules,
+    now_ms: i64,
+) -> Option<Result<ValidatedBatch, ValidationError>> {
+    let is_recompressed = rules.target_compression.is_some_and(|(target, _)| {
+        let codec = BatchHeader::decode(records).and_then(|header| header.compression());
+        codec.is_ok_and(|codec| codec != target)
+    });
+
+    let plain_bytes_max = match is_recompressed {
+        true if records.len() > RECOMPRESSED_AT_ONCE_BYTES_MAX => return None,
+        true => RECOMPRESSED_AT_ONCE_BYTES_MAX,
+        false => VALIDATED_AT_ONCE_BYTES_MAX,
+    };
+
+    validate_small(records, rules, now_ms, plain_bytes_max)
+}
 
 /// Limits the number of these validations that run at a time.
 #[derive(Debug)]
@@ -103,8 +128,36 @@ pub(crate) fn validation_rules(
 #[cfg(test)]
 mod tests {
     use dohle_model::PartitionIndex;
+    use dohle_protocol::record_batch::BatchBuilder;
 
     use super::*;
+
+    #[test]
+    fn worker_recompresses_only_small_batches() {
+        let partition = TopicPartition {
+            topic: "t".into(),
+            partition: PartitionIndex(0),
+        };
+        let config = TopicConfig {
+            compression_type: CompressionType::Gzip,
+            ..TopicConfig::default()
+        };
+        let rules = validation_rules(&partition, &config, 11);
+
+        for (codec, value_bytes, is_at_once) in [
+            (Compression::None, 1000, true),
+            (Compression::None, 100_000, false),
+            (Compression::Zstd, 1000, true),
+            (Compression::Zstd, 100_000, false),
+            (Compression::Gzip, 100_000, true),
+        ] {
+            let mut batch = BatchBuilder::new(codec);
+            batch.record(0, None, Some(&vec![7; value_bytes]), &[]);
+
+            let validated = validate_at_once(&batch.build(), &rules, 0).map(Result::unwrap);
+            assert_eq!(validated.is_some(), is_at_once, "{codec:?} {value_bytes}");
+        }
+    }
 
     #[test]
     fn validation_rules_match_the_topic_configuration() {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use dohle_coordinator_runtime::{CoordinatorError, Responder};
+use dohle_coordinator_runtime::{CoordinatorError, Responder, join_all};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::delete_groups_response::DeletableGroupResult;
 use dohle_protocol::messages::describe_groups_response::DescribedGroup;
@@ -11,7 +11,6 @@ use dohle_protocol::messages::{
     DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse,
     ListGroupsRequest, ListGroupsResponse,
 };
-use futures_util::future::join_all;
 
 use super::{GroupCoordinator, RequestInfo};
 use crate::error::GroupError;

@@ -3,11 +3,11 @@
 use std::pin::pin;
 use std::sync::Arc;
 
+use dohle_coordinator_runtime::join_all;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::consumer_group_describe_response::DescribedGroup;
 use dohle_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use dohle_seams::RandomnessExt as _;
-use futures_util::future::join_all;
 use tokio::time::sleep_until;
 
 use super::{GroupCoordinator, RequestInfo, flatten, is_blank};

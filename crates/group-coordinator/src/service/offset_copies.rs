@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use dohle_coordinator_runtime::join_all;
 use dohle_model::{PartitionIndex, TopicId};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::sync_mirror_request::CopiedGroup;
 use dohle_protocol::messages::sync_mirror_response::{OwnOffset, RefusedGroup};
 use dohle_protocol::mirrors::{AHEAD_OF_SOURCE, Truncations};
-use futures_util::future::{join, join_all, try_join_all};
+use futures_util::future::{join, try_join_all};
 
 use super::GroupCoordinator;
 use crate::cluster_view::TopicFilter;

@@ -3,11 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dohle_coordinator_runtime::CoordinatorError;
+use dohle_coordinator_runtime::{CoordinatorError, join_all};
 use dohle_model::{TopicId, TopicName, Uuid};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
-use futures_util::future::join_all;
 use tokio::time::sleep;
 
 use super::{GroupCoordinator, RequestInfo};

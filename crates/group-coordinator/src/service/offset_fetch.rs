@@ -1,6 +1,6 @@
 //! OffsetFetch.
 
-use dohle_coordinator_runtime::CoordinatorError;
+use dohle_coordinator_runtime::{CoordinatorError, join_all};
 use dohle_model::{TopicId, Uuid};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::offset_fetch_request::{
@@ -11,7 +11,6 @@ use dohle_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseTopics,
 };
 use dohle_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
-use futures_util::future::join_all;
 
 use super::{GroupCoordinator, RequestInfo};
 use crate::inputs::GroupRequest;

@@ -1,9 +1,9 @@
 //! ShareGroupHeartbeat and ShareGroupDescribe (KIP-932).
 
+use dohle_coordinator_runtime::join_all;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::share_group_describe_response::DescribedGroup;
 use dohle_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
-use futures_util::future::join_all;
 use tokio::time::{Instant, timeout_at};
 
 use super::{GroupCoordinator, RequestInfo, is_blank};

@@ -4,10 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use dohle_coordinator_runtime::CoordinatorError;
+use dohle_coordinator_runtime::{CoordinatorError, join_all};
 use dohle_model::TopicId;
 use dohle_protocol::ErrorCode;
-use futures_util::future::join_all;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use dohle_coordinator_runtime::join_all;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::streams_group_describe_response::DescribedGroup;
 use dohle_protocol::messages::streams_group_heartbeat_request::{TaskIds, TaskOffset};
 use dohle_protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
-use futures_util::future::join_all;
 
 use super::{GroupCoordinator, RequestInfo, flatten, is_blank};
 use crate::error::GroupError;

@@ -4,12 +4,18 @@
 //! so that an entry takes 16 bytes. Two of 100 million keys have the same 88 bits with a probability of one in ten
 //! billion. The hashes depend on a seed, so such a pair does not stay one.
 
+use std::hint::black_box;
+
 use dohle_model::Offset;
+use dohle_protocol::record_batch::BatchError;
+use dohle_protocol::record_filter::PlainBatch;
 use twox_hash::XxHash3_128;
 
 const OFFSET_BITS: u32 = 40;
 const OFFSET_MASK: u128 = (1 << OFFSET_BITS) - 1;
 const ENTRY_BYTES: usize = size_of::<u128>();
+/// How many keys are looked up together.
+const GROUP_KEYS: usize = 64;
 
 /// The memory for the keys of a compaction.
 #[derive(Clone, Debug, PartialEq)]
@@ -68,13 +74,51 @@ impl KeyOffsets {
             .filter(|distance| *distance <= OFFSET_MASK)
     }
 
-    /// Returns the slot that contains the key or is free for it, and the part of the hash that the slot stores.
-    fn find(&self, key: &[u8]) -> (usize, u128) {
-        let hash = XxHash3_128::oneshot_with_seed(self.seed, key);
+    /// Sets the latest offsets of the keys in a batch, from the start of the range on. There must be room for them.
+    pub(crate) fn add(&mut self, batch: &PlainBatch<'_>) -> Result<(), BatchError> {
+        in_groups(batch, self.seed, |group| {
+            self.load_slots(group);
+
+            for (hash, offset) in group {
+                if let Some(hash) = hash
+                    && *offset >= self.start
+                {
+                    self.set(*hash, *offset);
+                }
+            }
+        })
+    }
+
+    /// Returns for each record of a batch whether it has a key, and the range has no later record with that key.
+    pub(crate) fn are_latest(&self, batch: &PlainBatch<'_>) -> Result<Vec<bool>, BatchError> {
+        let is_latest = |(hash, offset): &HashedRecord| {
+            hash.is_some_and(|hash| self.latest(hash).is_none_or(|latest| latest <= *offset))
+        };
+
+        let mut are_latest = Vec::new();
+        in_groups(batch, self.seed, |group| {
+            self.load_slots(group);
+            are_latest.extend(group.iter().map(is_latest));
+        })?;
+
+        Ok(are_latest)
+    }
+
+    /// Nearly each key misses the CPU's caches. No branch depends on these reads, so the CPU waits for many at once.
+    fn load_slots(&self, group: &[HashedRecord]) {
+        let hashes = group.iter().filter_map(|(hash, _)| *hash);
+        black_box(hashes.fold(0, |all, hash| all | self.slots[self.first_slot(hash)]));
+    }
+
+    fn first_slot(&self, hash: u128) -> usize {
         // The bits that are not stored choose the slot. The product has 40 bits more than the number of slots.
         let first = ((hash & OFFSET_MASK) * self.slots.len() as u128) >> OFFSET_BITS;
-        let mut at = usize::try_from(first).expect("less than the number of slots");
+        usize::try_from(first).expect("less than the number of slots")
+    }
 
+    /// Returns the slot that contains a key or is free for it.
+    fn find(&self, hash: u128) -> usize {
+        let mut at = self.first_slot(hash);
         while self.slots[at] != 0 && (self.slots[at] ^ hash) > OFFSET_MASK {
             at = if at + 1 == self.slots.len() {
                 0
@@ -83,13 +127,12 @@ impl KeyOffsets {
             };
         }
 
-        (at, hash & !OFFSET_MASK)
+        at
     }
 
-    /// Sets the latest offset of a key. There must be room for it.
-    pub(crate) fn set(&mut self, key: &[u8], offset: Offset) {
+    fn set(&mut self, hash: u128, offset: Offset) {
         let distance = self.distance(offset).expect("there is room for the offset");
-        let (at, hash) = self.find(key);
+        let at = self.find(hash);
         if self.slots[at] == 0 {
             self.count += 1;
             assert!(
@@ -98,12 +141,12 @@ impl KeyOffsets {
             );
         }
 
-        self.slots[at] = hash | distance;
+        self.slots[at] = hash & !OFFSET_MASK | distance;
     }
 
     /// Returns the latest offset of a key, or `None` if the range does not contain the key.
-    pub(crate) fn latest(&self, key: &[u8]) -> Option<Offset> {
-        let distance = self.slots[self.find(key).0] & OFFSET_MASK;
+    fn latest(&self, hash: u128) -> Option<Offset> {
+        let distance = self.slots[self.find(hash)] & OFFSET_MASK;
         (distance > 0).then(|| {
             self.start
                 .plus(i64::try_from(distance).expect("40 bits fit") - 1)
@@ -119,6 +162,34 @@ impl KeyOffsets {
     pub(crate) fn count(&self) -> usize {
         self.count
     }
+}
+
+/// The hash of a record's key, if it has one, and its offset.
+type HashedRecord = (Option<u128>, Offset);
+
+fn hash(seed: u64, key: &[u8]) -> u128 {
+    XxHash3_128::oneshot_with_seed(seed, key)
+}
+
+/// Calls `visit` with the records of a batch, up to [`GROUP_KEYS`] at a time.
+fn in_groups(
+    batch: &PlainBatch<'_>,
+    seed: u64,
+    mut visit: impl FnMut(&[HashedRecord]),
+) -> Result<(), BatchError> {
+    let mut group = Vec::with_capacity(GROUP_KEYS);
+    batch.for_each(|record| {
+        let hash = record.key.map(|key| hash(seed, key));
+        group.push((hash, Offset(record.offset)));
+
+        if group.len() == GROUP_KEYS {
+            visit(&group);
+            group.clear();
+        }
+    })?;
+
+    visit(&group);
+    Ok(())
 }
 
 #[cfg(test)]
@@ -142,7 +213,7 @@ mod tests {
         for n in 0..10_000_i64 {
             let key = (n * 7919 % 4000).to_be_bytes();
             assert!(keys.has_room_for(1, Offset(1000 + n)));
-            keys.set(&key, Offset(1000 + n));
+            keys.set(hash(5, &key), Offset(1000 + n));
             model.insert(key, Offset(1000 + n));
         }
 
@@ -150,7 +221,7 @@ mod tests {
 
         for n in 0..5000_i64 {
             assert_eq!(
-                keys.latest(&n.to_be_bytes()),
+                keys.latest(hash(5, &n.to_be_bytes())),
                 model.get(&n.to_be_bytes()).copied(),
                 "key {n}"
             );
@@ -162,7 +233,7 @@ mod tests {
         let mut keys = KeyOffsets::new(Offset(0), Offset(1 << 50), &memory(1600));
         for n in 0..90_i64 {
             assert!(keys.has_room_for(1, Offset(n)));
-            keys.set(&n.to_be_bytes(), Offset(n));
+            keys.set(hash(5, &n.to_be_bytes()), Offset(n));
         }
 
         assert!(!keys.has_room_for(1, Offset(90)));
@@ -172,12 +243,12 @@ mod tests {
         );
         assert_eq!(
             (0..90_i64)
-                .filter(|n| keys.latest(&n.to_be_bytes()) == Some(Offset(*n)))
+                .filter(|n| keys.latest(hash(5, &n.to_be_bytes())) == Some(Offset(*n)))
                 .count(),
             90
         );
         assert_eq!(
-            KeyOffsets::new(Offset(5), Offset(5), &memory(0)).latest(b""),
+            KeyOffsets::new(Offset(5), Offset(5), &memory(0)).latest(hash(5, b"")),
             None
         );
     }

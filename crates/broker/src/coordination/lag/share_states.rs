@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use dohle_coordinator_runtime::join_all;
 use dohle_group_coordinator::GroupSummary;
 use dohle_metadata::Image;
 use dohle_model::{LeaderEpoch, PartitionIndex, TopicId};
@@ -13,7 +14,6 @@ use dohle_protocol::ErrorCode;
 use dohle_share_coordinator::{
     SharePartitionKey, ShareState, ShareStateError, StateSummary, reconcile,
 };
-use futures_util::future::join_all;
 use tokio::time::{Instant, timeout_at};
 
 use super::progress::{PartitionProgress, Position};
