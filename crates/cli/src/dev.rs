@@ -209,6 +209,8 @@ fn start_registry(overrides: &Settings, layout: &Layout) -> anyhow::Result<Optio
     let property = |name: &str| match overrides.get(name) {
         // It has no logins, even if the brokers have.
         None if name == "registry.anonymous.access" => Some("write".to_owned()),
+        // It stands in for Confluent's registry, and warns of each such file.
+        None if name == "registry.protobuf.allow.ambiguous.indexes" => Some("true".to_owned()),
         None if name == LISTENER && layout.node(1).bound.port != USUAL_PORT => {
             Some("127.0.0.1:0".to_owned())
         }

@@ -60,11 +60,11 @@ pub(crate) enum Caller {
 
 impl Caller {
     /// The name of the caller, for the log.
-    pub(crate) fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> String {
         match self {
-            Self::Anonymous => "ANONYMOUS",
-            Self::User(Credentials::Password { user, .. }, ..) => user,
-            Self::User(Credentials::Token(_), ..) => "(token)",
+            Self::Anonymous => "ANONYMOUS".to_owned(),
+            Self::User(Credentials::Password { user, .. }, ..) => user.clone(),
+            Self::User(token, ..) => token.subject().unwrap_or_else(|| "(token)".to_owned()),
         }
     }
 }

@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 
 pub(crate) use self::old_clients::{is_old_client, remove_newer_members};
 pub(crate) use self::request::ApiRequest;
+use crate::continuity::Site;
 use crate::error::{ApiError, Code};
 use crate::records::Record;
 use crate::state::State;
@@ -56,6 +57,8 @@ pub(crate) enum Right {
 pub(crate) struct Change {
     pub(crate) right: Right,
     pub(crate) records: Vec<Record>,
+    /// What the log should say about the change.
+    pub(crate) warning: Option<String>,
 }
 
 #[derive(Debug)]
@@ -68,7 +71,11 @@ impl Decision {
     fn changing(answer: Value, right: Right, records: Vec<Record>) -> Self {
         Self {
             answer: Answer::Json(answer),
-            change: Some(Change { right, records }),
+            change: Some(Change {
+                right,
+                records,
+                warning: None,
+            }),
         }
     }
 }
@@ -136,20 +143,21 @@ pub(crate) fn decide_in_former(
 
     former
         .has_same_references(entry, present)
-        .then(|| decide(former, None, request).ok())?
+        .then(|| decide(former, &Site::default(), request).ok())?
 }
 
-/// Decides a request. `cluster_id` is the id of the Kafka cluster, if a broker has reported it.
-pub(crate) fn decide(state: &State, cluster_id: Option<&str>, request: &ApiRequest) -> Decided {
+/// Decides a request.
+pub(crate) fn decide(state: &State, site: &Site, request: &ApiRequest) -> Decided {
     request.check_parameters()?;
 
     if let ["subjects", name, ..] = request.segments()[..] {
         settings::check_no_alias(state, &Subject::within(&request.context, name))?;
     }
 
-    let mut decision = route(state, cluster_id, request)?;
+    let mut decision = route(state, site, request)?;
     if let Some(change) = &mut decision.change {
-        change.records.splice(..0, state.id_notes());
+        let notes = state.id_notes().into_iter().chain(state.skip_note(site));
+        change.records.splice(..0, notes);
     }
 
     let is_take_over = request.segments() == ["dohle", "take-over"];
@@ -163,7 +171,8 @@ pub(crate) fn decide(state: &State, cluster_id: Option<&str>, request: &ApiReque
     }
 }
 
-fn route(state: &State, cluster_id: Option<&str>, request: &ApiRequest) -> Decided {
+fn route(state: &State, site: &Site, request: &ApiRequest) -> Decided {
+    let cluster_id = &site.cluster_id;
     let subject = |name: &str| Subject::within(&request.context, name);
     let scope = |name: &[&str]| subject(name.first().unwrap_or(&""));
 
@@ -183,7 +192,7 @@ fn route(state: &State, cluster_id: Option<&str>, request: &ApiRequest) -> Decid
         ("DELETE", ["subjects", name]) => deleting::subject(state, request, &subject(name)),
         ("GET", ["subjects", name, "metadata"]) => reading::latest_with_metadata(state, request, &subject(name)),
         ("GET", ["subjects", name, "versions"]) => reading::versions(state, request, &subject(name)),
-        ("POST", ["subjects", name, "versions"]) => registering::register(state, request, &subject(name)),
+        ("POST", ["subjects", name, "versions"]) => registering::register(state, site, request, &subject(name)),
         ("GET", ["subjects", name, "versions", version]) => reading::version(state, request, &subject(name), version),
         ("DELETE", ["subjects", name, "versions", version]) => {
             deleting::version(state, request, &subject(name), version)
@@ -195,6 +204,8 @@ fn route(state: &State, cluster_id: Option<&str>, request: &ApiRequest) -> Decid
             reading::referrers(state, request, &subject(name), version)
         }
         (_, ["subjects", _, "versions", _, "tags"]) => Err(ApiError::unsupported("changing tags")),
+        (_, ["subjects", _, "provenance"]) => Err(ApiError::unsupported("the provenance of subjects")),
+        ("DELETE", ["contexts", _]) => Err(ApiError::unsupported("deleting a context")),
         ("POST", ["compatibility", "subjects", name, "versions", version @ ..]) if version.len() <= 1 => {
             compatibility::test(state, request, &subject(name), version.first().copied())
         }
@@ -210,9 +221,9 @@ fn route(state: &State, cluster_id: Option<&str>, request: &ApiRequest) -> Decid
             Ok(json!({"scope": {"path": [], "clusters": {"kafka-cluster": cluster_id}}, "id": cluster_id}).into())
         }
         ("GET", ["v1", "metadata", "version"]) => Ok(operations::version().into()),
-        ("GET", ["dohle", "status"]) => Ok(operations::status(state, request).into()),
+        ("GET", ["dohle", "status"]) => Ok(operations::status(state, site).into()),
         ("POST", ["dohle", "take-over"]) => Ok(operations::take_over(state)),
-        ("PUT", ["dohle", "next-id"]) => operations::skip_ids(state, request),
+        ("PUT", ["dohle", "next-id"]) => operations::skip_ids(state, site, request),
         (method, segments) => Err(match UNSUPPORTED.iter().find(|(first, _)| segments.first() == Some(first)) {
             Some((_, feature)) => ApiError::unsupported(feature),
             None => {

@@ -27,6 +27,7 @@ mod access;
 mod api;
 mod body;
 mod content;
+mod continuity;
 mod error;
 mod lenient;
 mod parsing;

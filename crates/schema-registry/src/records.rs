@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use dohle_schemas::SchemaType;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
@@ -122,6 +122,16 @@ pub(crate) struct Record {
     pub(crate) value: Option<Bytes>,
 }
 
+/// What is known about the message indexes of a Protobuf schema, from the producer that has registered it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Indexes {
+    /// Its records count the entries that it declares.
+    CountEntries,
+    /// The registry has moved its messages before its maps, so the file itself has another order.
+    Moved,
+}
+
 /// The value of a record of the type `SCHEMA`.
 #[derive(Debug)]
 pub(crate) struct SchemaValue {
@@ -129,6 +139,7 @@ pub(crate) struct SchemaValue {
     pub(crate) is_deleted: bool,
     /// Whether the schema is the Protobuf file of an earlier version, for clients that count its messages differently.
     pub(crate) is_variant: bool,
+    pub(crate) indexes: Option<Indexes>,
     pub(crate) content: Content,
     /// The members that only other registries know. They are kept when the record is written again.
     pub(crate) unknown: Map<String, Value>,
@@ -143,6 +154,8 @@ struct SchemaMembers {
     deleted: bool,
     #[serde(default, deserialize_with = "or_default")]
     dohle_variant: bool,
+    #[serde(default)]
+    dohle_indexes: Option<Indexes>,
     schema_type: Option<String>,
     #[serde(default, deserialize_with = "or_default")]
     references: Vec<Reference>,
@@ -159,6 +172,7 @@ impl SchemaValue {
             id,
             is_deleted: false,
             is_variant: false,
+            indexes: None,
             content,
             unknown: Map::new(),
         }
@@ -183,6 +197,7 @@ impl SchemaValue {
             id: members.id,
             is_deleted: members.deleted,
             is_variant: members.dohle_variant,
+            indexes: members.dohle_indexes,
             content,
             unknown,
         })
@@ -211,6 +226,9 @@ impl SchemaValue {
 
         if self.is_variant {
             members.insert("dohleVariant".to_owned(), json!(true));
+        }
+        if let Some(indexes) = self.indexes {
+            members.insert("dohleIndexes".to_owned(), json!(indexes));
         }
 
         Key::Schema(subject.clone(), version).with(&members.into())

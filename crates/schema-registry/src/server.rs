@@ -97,6 +97,7 @@ impl Registry {
                 );
                 let service = Service::new(
                     settings.port,
+                    settings.allows_ambiguous_indexes,
                     topic,
                     Access::new(properties, cluster, has_logins, anonymous),
                 );

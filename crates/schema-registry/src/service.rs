@@ -37,6 +37,7 @@ const RECORD_AGAIN: Duration = Duration::from_secs(2);
 
 pub(crate) struct Service {
     port: Port,
+    allows_ambiguous_indexes: bool,
     pub(crate) topic: Topic,
     access: Rc<Access>,
     bodies: Bodies,
@@ -45,9 +46,15 @@ pub(crate) struct Service {
 }
 
 impl Service {
-    pub(crate) fn new(port: Port, topic: Topic, access: Access) -> Self {
+    pub(crate) fn new(
+        port: Port,
+        allows_ambiguous_indexes: bool,
+        topic: Topic,
+        access: Access,
+    ) -> Self {
         Self {
             port,
+            allows_ambiguous_indexes,
             topic,
             access: Rc::new(access),
             bodies: Bodies::new(),
@@ -138,7 +145,9 @@ impl Service {
             .await?;
 
         let (body, _share) = self.bodies.read(body).await?;
-        let request = ApiRequest::new(head.method, &head.uri, body)?.sent_with(&head.headers);
+        let mut request = ApiRequest::new(head.method, &head.uri, body)?.sent_with(&head.headers);
+        request.allows_ambiguous_indexes = self.allows_ambiguous_indexes;
+
         let mut answer = self
             .carry_out(peer, head.uri.path(), &request, &caller)
             .await?;
@@ -166,10 +175,18 @@ impl Service {
         self.access.authorize(caller, &change.right).await?;
 
         let method = &request.method;
-        let user = caller.name();
+        let user = &*caller.name();
 
         // It is logged first, because a caller who hangs up ends this future, perhaps after the commit.
         tracing::info!(user, %peer, %method, path, "the schema registry makes a change");
+
+        if let Some(problem) = change.warning {
+            tracing::warn!(
+                path,
+                problem,
+                "the schema registry takes a file that `dohle server` refuses by default"
+            );
+        }
 
         let answer = self.change(request, caller, change.right).await;
         if let Err(error) = &answer {
@@ -218,11 +235,7 @@ impl Service {
     }
 
     fn decide(&self, request: &ApiRequest) -> Result<Decision, ApiError> {
-        api::decide(
-            &self.topic.state(),
-            self.topic.cluster_id().as_deref(),
-            request,
-        )
+        api::decide(&self.topic.state(), &self.topic.site(), request)
     }
 
     /// Decides on a state that is new enough for the request.

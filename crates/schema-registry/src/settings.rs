@@ -7,6 +7,7 @@ use dohle_tls::ClientTls;
 use crate::topic::guard_name;
 
 const DEFAULT_TOPIC: &str = "_schemas";
+const AMBIGUOUS_INDEXES: &str = "protobuf.allow.ambiguous.indexes";
 const DEFAULT_REPLICATION_FACTOR: i16 = 3;
 /// Each failed attempt at a restore is a further loss, and each state takes the memory of all its schemas.
 const FORMER_STATES_MAX: usize = 8;
@@ -37,6 +38,8 @@ pub struct Settings {
     pub(crate) replication_factor: i16,
     /// The number of losses of the topic whose former ids are still served.
     pub(crate) former_states_max: usize,
+    /// `registry.protobuf.allow.ambiguous.indexes`
+    pub(crate) allows_ambiguous_indexes: bool,
     /// What callers without credentials may do. `None` leaves it to the way in which the registry connects.
     pub(crate) anonymous: Option<Anonymous>,
 }
@@ -88,8 +91,13 @@ impl Settings {
             }
         };
 
+        let allows_ambiguous_indexes = text(AMBIGUOUS_INDEXES)
+            .map_or(Ok(false), |value| value.to_ascii_lowercase().parse())
+            .map_err(|_| invalid(AMBIGUOUS_INDEXES, "the value must be true or false"))?;
+
         Ok(Self {
             port,
+            allows_ambiguous_indexes,
             client_tls: own_client_tls(&text),
             topic,
             replication_factor,

@@ -8,8 +8,9 @@ use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
 use crate::content::{Content, StoredSchema};
+use crate::continuity::{Site, Writer};
 use crate::parsing::normalized_text;
-use crate::records::{Key, Record, SchemaValue};
+use crate::records::{Indexes, Key, Record, SchemaValue};
 use crate::subject::{DEFAULT_CONTEXT, Subject};
 
 /// How a record has come into the topic.
@@ -34,11 +35,26 @@ pub(crate) struct Version {
     pub(crate) is_deleted: bool,
     /// See [`SchemaValue::is_variant`].
     pub(crate) is_variant: bool,
+    pub(crate) indexes: Option<Indexes>,
     pub(crate) schema: Rc<StoredSchema>,
     /// See [`SchemaValue::unknown`].
     pub(crate) unknown: Option<Box<Map<String, Value>>>,
     /// The offset of the version's latest record.
     offset: i64,
+}
+
+impl Version {
+    /// The value of the version's record, for writing it again.
+    pub(crate) fn value(&self) -> SchemaValue {
+        SchemaValue {
+            id: self.id,
+            is_deleted: self.is_deleted,
+            is_variant: self.is_variant,
+            indexes: self.indexes,
+            content: self.schema.content.clone(),
+            unknown: self.unknown.as_deref().cloned().unwrap_or_default(),
+        }
+    }
 }
 
 /// A version with its name.
@@ -62,7 +78,7 @@ pub(crate) fn latest_of<'a>(
         .or(newest)
 }
 
-/// The ids of a context. Each context counts its own ids.
+/// The ids of a context. Other registries, and version 0.4.0, have counted them in each context.
 #[derive(Debug, Default)]
 struct Context {
     /// The highest id that was given out. It never falls.
@@ -106,6 +122,8 @@ pub(crate) struct State {
     skipped_id: i32,
     /// Whether the topic was another registry's before it lost its records, and has had none of ours since.
     was_foreign: bool,
+    /// Where the last change was written.
+    last_writer: Option<Writer>,
     /// Rises with each record that a decision may depend on.
     revision: u64,
 }
@@ -146,6 +164,15 @@ impl State {
     /// Notes whether the guard topic existed before the latest records were read.
     pub(crate) fn set_guard(&mut self, exists: bool) {
         self.has_guard = exists;
+    }
+
+    /// Notes where a record was written that is not aborted.
+    pub(crate) fn note_writer(&mut self, record: &Record, writer: Writer) {
+        // These notes may be written without a change, and so without skipping ids.
+        let key = Key::decode(&record.key).map(|(key, _)| key);
+        if !matches!(key, Some(Key::End | Key::Guard | Key::HighestId(_))) {
+            self.last_writer = Some(writer);
+        }
     }
 
     /// Notes the ids that mean another schema than they did in an earlier state.
@@ -383,6 +410,7 @@ impl State {
             id,
             is_deleted,
             is_variant,
+            indexes,
             content,
             unknown,
         } = value;
@@ -422,6 +450,7 @@ impl State {
                 id,
                 is_deleted,
                 is_variant,
+                indexes,
                 schema,
                 unknown,
                 offset,
@@ -569,6 +598,26 @@ impl State {
             .get(context)
             .map_or(0, |context| context.highest_id)
             .max(self.skipped_id)
+    }
+
+    /// The highest id that any context has given out, or that a lost end of the topic may have. No context gives out
+    /// the id of another, because a consumer that names no context would get the wrong schema.
+    pub(crate) fn highest_possible_id(&self, site: &Site) -> i32 {
+        let highest = self.highest_known_id();
+        let last_writer = self.last_writer.as_ref();
+        last_writer.map_or(highest, |writer| site.highest_id_since(writer, highest))
+    }
+
+    fn highest_known_id(&self) -> i32 {
+        let highest = self.contexts.values().map(|context| context.highest_id);
+        highest.fold(self.skipped_id, i32::max)
+    }
+
+    /// The note that skips the ids which may be lost, if there are any.
+    pub(crate) fn skip_note(&self, site: &Site) -> Option<Record> {
+        let id = self.highest_possible_id(site);
+        let key = Key::HighestId(DEFAULT_CONTEXT.to_owned());
+        (id > self.highest_known_id()).then(|| key.with(&json!({"id": id})))
     }
 
     /// The versions that refer to this one, including those that are softly deleted.

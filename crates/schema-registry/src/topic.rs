@@ -13,11 +13,14 @@ use std::time::Duration;
 use dohle_client::{ClientError, Cluster, IsolationLevel, TopicReader};
 use dohle_model::Uuid;
 use dohle_protocol::ErrorCode;
+use dohle_seams::WallClock as _;
+use dohle_seams::live::LiveClock;
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::{Instant, timeout};
 
 pub(crate) use self::guard::guard_name;
 pub(crate) use self::transaction::{Failure, Transaction};
+use crate::continuity::Site;
 use crate::error::{ApiError, Code};
 use crate::state::State;
 
@@ -73,6 +76,8 @@ pub(crate) struct Topic {
     contents: RefCell<Contents>,
     progress: watch::Sender<Progress>,
     cluster_id: RefCell<Option<String>>,
+    /// The leader epoch of the topic when its end was last asked for, as before each change.
+    leader_epoch: Cell<i32>,
     /// Ends the follower's wait, because a request waits for it.
     demand: Notify,
     /// Signals that the whole topic was read.
@@ -98,6 +103,7 @@ impl Topic {
             contents: RefCell::default(),
             progress: watch::Sender::default(),
             cluster_id: RefCell::default(),
+            leader_epoch: Cell::new(0),
             demand: Notify::new(),
             reloads: Notify::new(),
             stable_end: Mutex::default(),
@@ -121,8 +127,12 @@ impl Topic {
         self.contents.borrow().exists
     }
 
-    pub(crate) fn cluster_id(&self) -> Option<String> {
-        self.cluster_id.borrow().clone()
+    pub(crate) fn site(&self) -> Site {
+        Site {
+            cluster_id: self.cluster_id.borrow().clone(),
+            leader_epoch: self.leader_epoch.get(),
+            now_ms: LiveClock.now_ms(),
+        }
     }
 
     /// Returns after the whole topic was read again.
@@ -190,10 +200,13 @@ impl Topic {
         loop {
             let listed = match self.open(&cluster).await {
                 Ok(None) => return Ok(End::default()),
-                Ok(Some(reader)) => only(reader.end_offsets(&[0], level).await).map(|offset| End {
-                    topic_id: Some(reader.topic_id()),
-                    offset,
-                }),
+                Ok(Some(reader)) => {
+                    self.leader_epoch.set(reader.leader_epoch(0).unwrap_or(0));
+                    only(reader.end_offsets(&[0], level).await).map(|offset| End {
+                        topic_id: Some(reader.topic_id()),
+                        offset,
+                    })
+                }
                 Err(error) => Err(error),
             };
 

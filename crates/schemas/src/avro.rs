@@ -12,6 +12,7 @@ mod names;
 mod numbers;
 mod parser;
 mod printer;
+mod values;
 
 pub use defaults::DefaultValue;
 pub use model::{Declaration, Enum, Field, Record, Type};

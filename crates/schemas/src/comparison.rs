@@ -17,6 +17,11 @@ pub struct Incompatibility {
     pub remedy: String,
 }
 
+impl Incompatibility {
+    /// The kind of a change that Confluent accepts, although a reader then gets other values than were written.
+    pub const VALUE_CHANGED: &str = "VALUE_CHANGED";
+}
+
 /// A comparison has reached a limit, and has no result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(

@@ -33,6 +33,7 @@ pub use model::{Enum, Field, Message, Schema};
 pub use names::camel_case;
 pub use types::Type;
 
+use self::descriptor_writer::Placeholders;
 use self::model::OWN_FILE;
 use self::printer::Style;
 use crate::limits::TEXT_BYTES_MAX;
@@ -102,6 +103,12 @@ impl Schema {
             .then(|| printer::print(self, OWN_FILE, Style::Source))
     }
 
+    /// The canonical text with all nested messages before the maps, so that it does not matter whether entries count.
+    #[must_use]
+    pub fn text_with_messages_first(&self) -> String {
+        printer::print(self, OWN_FILE, Style::MessagesFirst)
+    }
+
     /// Whether the schema declares the entry of a map, which no file does that `protoc` has read.
     #[must_use]
     pub fn declares_entry(&self) -> bool {
@@ -153,7 +160,14 @@ impl Schema {
     /// missing, which a client could not load.
     #[must_use]
     pub fn serialized(&self) -> String {
-        STANDARD.encode(descriptor_writer::write(self))
+        STANDARD.encode(descriptor_writer::write(self, Placeholders::None))
+    }
+
+    /// Like [`Self::serialized`], for a reader that never counts the entries of maps. Each entry that precedes another
+    /// message is followed by an empty one, which takes its place.
+    #[must_use]
+    pub fn serialized_with_placeholders(&self) -> String {
+        STANDARD.encode(descriptor_writer::write(self, Placeholders::ForEntries))
     }
 
     pub(crate) fn incompatibilities(

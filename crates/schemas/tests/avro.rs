@@ -39,11 +39,52 @@ fn compare(reader: &Schema, writer: &Schema) -> Result<Vec<Incompatibility>, Too
     reader.incompatibilities(writer, &mut Effort::default())
 }
 
-/// The kinds and the paths.
+#[test]
+fn a_change_of_values_is_incompatible_although_avro_resolves_it() {
+    let logical = |kind, name| format!("{{'type':'{kind}','logicalType':'{name}'}}");
+    let plain = |kind| format!("'{kind}'");
+    let decimal = |precision, scale| {
+        format!(
+            "{{'type':'bytes','logicalType':'decimal','precision':{precision},'scale':{scale}}}"
+        )
+    };
+    let millis = || logical("long", "timestamp-millis");
+
+    for (writer, reader, changes) in [
+        (decimal(12, 2), decimal(12, 4), true),
+        (decimal(12, 2), decimal(14, 2), false),
+        (plain("string"), decimal(12, 2), true),
+        (decimal(12, 2), plain("bytes"), true),
+        (millis(), logical("long", "timestamp-micros"), true),
+        (millis(), logical("long", "local-timestamp-millis"), true),
+        (logical("int", "date"), millis(), true),
+        (plain("long"), millis(), false),
+        (millis(), plain("long"), false),
+        (plain("long"), plain("double"), true),
+        (plain("int"), plain("double"), false),
+        (plain("bytes"), plain("string"), true),
+        (plain("string"), plain("bytes"), false),
+    ] {
+        for wrapped in ["TYPE", "['null',TYPE]", "{'type':'array','items':TYPE}"] {
+            let schema = |kind: &str| {
+                let field = format!("{{'name':'a','type':{}}}", wrapped.replace("TYPE", kind));
+                new(&record("R", &field), &[])
+            };
+
+            let found = compare(&schema(&reader), &schema(&writer)).unwrap();
+            let kinds = Vec::from_iter(found.iter().map(|it| it.kind));
+            let expected = Vec::from_iter(changes.then_some(Incompatibility::VALUE_CHANGED));
+            assert_eq!(kinds, expected, "from {writer} to {reader} in {wrapped}");
+        }
+    }
+}
+
+/// The kinds and the paths of what Java finds, too.
 fn faults(reader: &str, writer: &str) -> Vec<String> {
     let found = compare(&new(reader, &[]), &new(writer, &[])).expect("the schemas are small");
     found
         .iter()
+        .filter(|it| it.kind != Incompatibility::VALUE_CHANGED)
         .map(|it| format!("{} {}", it.kind, it.path))
         .collect()
 }

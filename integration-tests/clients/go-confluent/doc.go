@@ -1,3 +1,3 @@
-// Package confluent pins Confluent's client, whose own tests the suite runs against the schema registry. It imports
-// nothing, because that client needs cgo, so `go mod tidy` must not run here.
+// Package confluent pins Confluent's client, whose own tests the suite runs against the schema registry. Nothing here
+// imports what only these tests need, so `go mod tidy` must not run here.
 package confluent

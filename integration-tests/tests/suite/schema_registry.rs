@@ -5,6 +5,7 @@ mod administration;
 pub(crate) mod api;
 mod exchange;
 mod faults;
+mod indexes;
 mod limits;
 mod logins;
 mod losses;
@@ -26,6 +27,11 @@ pub(crate) fn trials() -> Vec<Trial> {
             "clients::python_and_javascript_exchange_records",
             &[Python, Node],
             exchange::in_both_directions,
+        ),
+        trial(
+            "clients::no_consumer_decodes_another_message",
+            &[Python, Node, Go, Gcc],
+            indexes::of_all_producers_and_consumers,
         ),
         trial(
             "clients::java_administers",

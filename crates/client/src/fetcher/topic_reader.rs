@@ -93,6 +93,7 @@ pub struct TopicReader {
     patience: Duration,
     /// Each partition with its leader, which is negative if it has none.
     leaders: BTreeMap<i32, i32>,
+    leader_epochs: BTreeMap<i32, i32>,
     /// Whether an error suggests that the leaders have changed.
     is_stale: bool,
     /// The limit on the responses of all leaders to one fetch.
@@ -116,6 +117,7 @@ impl TopicReader {
             is_internal: false,
             patience,
             leaders: BTreeMap::new(),
+            leader_epochs: BTreeMap::new(),
             is_stale: false,
             fetch_bytes_max: usize::MAX,
         };
@@ -162,6 +164,9 @@ impl TopicReader {
             .iter()
             .map(|it| (it.partition_index, it.leader_id))
             .collect();
+        self.leader_epochs = (topic.partitions.iter())
+            .map(|it| (it.partition_index, it.leader_epoch))
+            .collect();
         self.topic_id = topic.topic_id;
         self.is_internal = topic.is_internal;
         self.is_stale = false;
@@ -191,6 +196,12 @@ impl TopicReader {
     #[must_use]
     pub fn partitions(&self) -> Vec<i32> {
         self.leaders.keys().copied().collect()
+    }
+
+    /// The leader epoch of a partition at the last [refresh](Self::refresh).
+    #[must_use]
+    pub fn leader_epoch(&self, partition: i32) -> Option<i32> {
+        self.leader_epochs.get(&partition).copied()
     }
 
     /// The broker that leads a partition.

@@ -47,8 +47,8 @@ impl Credentials {
         }
     }
 
-    /// The claim `exp` of a JWT, in milliseconds since the epoch. It is true only if the brokers accept the token.
-    pub(super) fn expiry_ms(&self) -> Option<i64> {
+    /// The claims of a JWT. They are true only if the brokers accept the token.
+    fn claims(&self) -> Option<Value> {
         let Self::Token(token) = self else {
             return None;
         };
@@ -56,7 +56,17 @@ impl Credentials {
         let claims = URL_SAFE_NO_PAD
             .decode(token.split('.').nth(1)?.trim_end_matches('='))
             .ok()?;
-        let seconds = serde_json::from_slice::<Value>(&claims).ok()?["exp"].as_f64()?;
+        serde_json::from_slice(&claims).ok()
+    }
+
+    /// The claim `sub`.
+    pub(super) fn subject(&self) -> Option<String> {
+        self.claims()?["sub"].as_str().map(str::to_owned)
+    }
+
+    /// The claim `exp`, in milliseconds since the epoch.
+    pub(super) fn expiry_ms(&self) -> Option<i64> {
+        let seconds = self.claims()?["exp"].as_f64()?;
 
         #[expect(
             clippy::cast_possible_truncation,

@@ -12,6 +12,7 @@ use crate::content::{Content, LookupForm, Metadata, Reference, digest};
 use crate::error::{ApiError, Code};
 use crate::lenient::{optional_integer, or_default};
 use crate::parsing::{Dependencies, missing_reference, parse_stored};
+use crate::records::Indexes;
 use crate::state::{Entry, State, named_targets};
 use crate::subject::Subject;
 
@@ -77,6 +78,8 @@ pub(super) struct Candidate {
     unfolded: Option<String>,
     /// Whether the entries of maps were removed, which also normalizes a schema.
     is_folded: bool,
+    /// Whether the messages were then moved before the maps.
+    is_moved: bool,
     /// Whether the sender only asks for the version, and registers nothing.
     is_looked_up: bool,
     client: ClientFamily,
@@ -190,9 +193,79 @@ impl Candidate {
             is_descriptor,
             unfolded,
             is_folded,
+            is_moved: false,
             is_looked_up: false,
             client: request.client,
         })
+    }
+
+    /// The form in which the schema is stored, if its sender counts no entries. Then no consumer can count them either.
+    pub(super) fn with_messages_first(
+        &self,
+        state: &State,
+        subject: &Subject,
+    ) -> Result<Option<Self>, ApiError> {
+        if !self.is_folded {
+            return Ok(None);
+        }
+
+        let dependencies = Dependencies::of(state, subject, &self.content)?;
+        let parse = |text| dependencies.parse(&self.content.type_name, text, Strictness::Stored);
+        let Schema::Protobuf(model) = parse(&self.content.text)? else {
+            return Ok(None);
+        };
+
+        let moved = model.text_with_messages_first();
+        let schema = parse(&moved)?;
+        let text = if self.is_normalized {
+            schema.normalized_text()
+        } else {
+            schema.canonical_text()
+        };
+
+        Ok(Some(Self {
+            content: Content {
+                text,
+                ..self.content.clone()
+            },
+            original_text: moved.clone(),
+            schema,
+            unfolded: None,
+            is_moved: true,
+            ..*self
+        }))
+    }
+
+    /// Why consumers could decode another message than was written, and how to mend that. No record has the indexes of
+    /// an import.
+    pub(super) fn ambiguity(&self, subject: &Subject) -> Option<String> {
+        let Schema::Protobuf(model) = &self.schema else {
+            return None;
+        };
+        let (message, map) = model.ambiguous_message().filter(|_| !is_import(subject))?;
+
+        Some(format!(
+            "The schema is ambiguous: the message {message} is nested after the map {map}, so clients disagree on \
+             its index, and can decode its records as another message. Move the nested messages before the maps, and \
+             register the file's own text first, because the clients for Go and Java print all fields first. If \
+             records are only outer messages, set registry.protobuf.allow.ambiguous.indexes=true."
+        ))
+    }
+
+    /// What a new version notes about its indexes.
+    pub(super) fn indexes(&self) -> Option<Indexes> {
+        match &self.schema {
+            _ if self.is_moved => Some(Indexes::Moved),
+            Schema::Protobuf(model) if model.declares_shifting_entry() => {
+                Some(Indexes::CountEntries)
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether this is the text of a file, which no client's printer has changed.
+    pub(super) fn is_file_itself(&self) -> bool {
+        self.client == ClientFamily::Other && !self.is_descriptor && !self.is_moved
     }
 
     /// The same schema for a lookup.
@@ -333,7 +406,7 @@ impl Candidate {
     }
 
     /// The live version of which this schema is a variant: the same Protobuf file, with other indexes of its nested
-    /// messages. Only declared entries make a variant of the latest version, because a move is how a file is mended.
+    /// messages. Only a producer's form is a variant of the latest version, because a move is how a file is mended.
     pub(super) fn original<'a>(&self, state: &'a State, subject: &Subject) -> Option<Entry<'a>> {
         let Schema::Protobuf(own) = &self.schema else {
             return None;
@@ -352,6 +425,7 @@ impl Candidate {
             own.declares_shifting_entry(),
             stored.declares_shifting_entry(),
         ) {
+            _ if self.is_moved => true,
             (true, false) => true,
             (false, true) => !is_latest,
             _ => !is_latest && !own.has_indexes_of(&stored),
@@ -485,7 +559,10 @@ impl Candidate {
         subject: &Subject,
         versions: impl Iterator<Item = Entry<'a>>,
     ) -> impl Iterator<Item = Entry<'a>> {
+        // Go counts in its own file, whose order such a version does not have.
+        let hides_its_indexes = self.hides_its_indexes(subject);
         let (exact, others): (Vec<_>, Vec<_>) = versions
+            .filter(|entry| !hides_its_indexes || entry.version.indexes != Some(Indexes::Moved))
             .filter(|entry| self.has_type_and_metadata_of(*entry))
             .partition(|entry| self.has_references_of(subject, *entry));
 

@@ -5,7 +5,6 @@ use dohle_schemas::{Effort, Incompatibility, Schema, TooComplex};
 use serde_json::json;
 
 use super::candidate::Candidate;
-use super::forms::original_of;
 use super::reading::{self, Filter};
 use super::{ApiRequest, Decided, settings};
 use crate::error::{ApiError, Code};
@@ -81,7 +80,17 @@ pub(super) fn test(
     let candidate = Candidate::of(state, request, subject)?;
     candidate.check_new(state, subject)?;
 
-    let problems = problems(state, subject, &candidate.schema, against)?;
+    let mut problems = problems(state, subject, &candidate.schema, against)?;
+    let moves = candidate.moves_in_registration();
+    let is_new = || {
+        candidate
+            .find(state, subject, Filter::Live, moves)
+            .is_none()
+    };
+    let stored = candidate.with_messages_first(state, subject)?;
+    let ambiguity = stored.as_ref().unwrap_or(&candidate).ambiguity(subject);
+    problems.extend(ambiguity.filter(|_| !request.allows_ambiguous_indexes && is_new()));
+
     let mut answer = json!({"is_compatible": problems.is_empty()});
 
     if request.flag("verbose")? {
@@ -107,7 +116,7 @@ pub(super) fn problems(
     let older: Vec<Entry<'_>> = match against {
         Some(entry) => vec![entry],
         None if level.is_transitive => state.live_versions(subject).rev().collect(),
-        None => latest_and_newer(state, subject),
+        None => state.latest(subject).into_iter().collect(),
     };
 
     let mut effort = Effort::default();
@@ -134,27 +143,6 @@ pub(super) fn problems(
     }
 
     Ok(Vec::new())
-}
-
-/// The latest version, and first a live variant of a newer one that is deleted, because its producers go on writing.
-fn latest_and_newer<'a>(state: &'a State, subject: &Subject) -> Vec<Entry<'a>> {
-    let Some(latest) = state.latest(subject) else {
-        return Vec::new();
-    };
-
-    // A variant is as old as its original, however late its producer has started.
-    let rank = |entry: &Entry<'_>| match entry.version.is_variant {
-        true => original_of(state, *entry).unwrap_or(*entry).number,
-        false => entry.number,
-    };
-
-    state
-        .live_versions(subject)
-        .max_by_key(rank)
-        .filter(|newest| rank(newest) > rank(&latest))
-        .into_iter()
-        .chain([latest])
-        .collect()
 }
 
 fn compare(

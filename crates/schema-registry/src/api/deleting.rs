@@ -82,20 +82,9 @@ pub(super) fn version(
             return Err(Code::VersionNotSoftDeleted.because(message));
         }
         (false, false) => {
-            let content = entry.version.schema.content.clone();
-            let unknown = entry
-                .version
-                .unknown
-                .as_deref()
-                .cloned()
-                .unwrap_or_default();
-
             let value = SchemaValue {
-                id: entry.version.id,
                 is_deleted: true,
-                is_variant: entry.version.is_variant,
-                content,
-                unknown,
+                ..entry.version.value()
             };
 
             vec![value.into_record(subject, entry.number)]

@@ -58,19 +58,6 @@ pub(super) fn have_same_imports(
     true
 }
 
-/// The newest version of which `variant` is another form. It may be softly deleted.
-pub(super) fn original_of<'a>(state: &'a State, variant: Entry<'_>) -> Option<Entry<'a>> {
-    let subject = variant.subject;
-    let content = &variant.version.schema.content;
-    let form = LookupForm::Folded;
-
-    state.versions(subject).rev().find(|entry| {
-        !entry.version.is_variant
-            && have_same_text(state, variant, *entry, form)
-            && have_same_imports(state, subject, content, &entry.version.schema.content, form)
-    })
-}
-
 fn have_same_text(state: &State, one: Entry<'_>, other: Entry<'_>, form: LookupForm) -> bool {
     let own = lookup_digest(state, one, form);
     own.is_some() && own == lookup_digest(state, other, form)

@@ -1,27 +1,47 @@
 //! The routes for operators. Confluent's registry lacks those below `/dohle`.
 
+use std::collections::BTreeSet;
+
 use dohle_schemas::{Schema, SchemaType, Strictness};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::reading::collides;
 use super::{ApiRequest, Decided, Decision, Right};
 use crate::content::{Content, StoredSchema};
+use crate::continuity::Site;
 use crate::error::Code;
 use crate::records::Key;
 use crate::state::{State, Version};
 use crate::subject::Subject;
 
-pub(super) fn status(state: &State, request: &ApiRequest) -> Value {
+pub(super) fn status(state: &State, site: &Site) -> Value {
     json!({
-        "next_id": i64::from(state.highest_id(&request.context)) + 1,
+        "next_id": i64::from(state.highest_possible_id(site)) + 1,
         "needs_take_over": state.foreign_offset().is_some(),
         "skipped_records": state.skipped_records(),
         "first_skipped_offset": state.first_skipped_offset(),
         "needs_next_id": state.has_forgotten_ids(),
         "ambiguous_ids": Vec::from_iter(state.ambiguous_ids().iter().map(|(context, id)| json!({"context": context, "id": id}))),
+        "colliding_ids": colliding_ids(state),
         "ambiguous_indexes": versions_with(state, |version| has_ambiguous_index(&version.schema)),
         "variants": versions_with(state, |version| version.is_variant && !version.is_deleted),
     })
+}
+
+/// The ids that mean different schemas in different contexts.
+fn colliding_ids(state: &State) -> Value {
+    let subjects = state.subjects_from(&Subject::global());
+    let entries = subjects.flat_map(|(subject, _)| state.versions(subject));
+    let ids: BTreeSet<i32> = entries.map(|entry| entry.version.id).collect();
+
+    let describe = |id: i32| {
+        let contexts = state.contexts().filter(|it| state.by_id(it, id).is_some());
+        json!({"id": id, "contexts": Vec::from_iter(contexts)})
+    };
+
+    let colliding = ids.into_iter().filter(|id| collides(state, *id));
+    colliding.map(describe).collect()
 }
 
 /// The versions of all subjects that have a property.
@@ -71,12 +91,12 @@ struct NextId {
 }
 
 /// Skips ids that a lost part of the topic may have given out, in all contexts.
-pub(super) fn skip_ids(state: &State, request: &ApiRequest) -> Decided {
+pub(super) fn skip_ids(state: &State, site: &Site, request: &ApiRequest) -> Decided {
     let NextId { id } = request.body()?;
-    let highest = state.highest_id(&request.context);
+    let highest = state.highest_possible_id(site);
     if id <= highest {
         return Err(Code::NotPermitted.because(format!(
-            "The ids up to {highest} are used, so the next one must be higher."
+            "The ids up to {highest} are used or skipped, so the next one must be higher."
         )));
     }
 

@@ -11,6 +11,7 @@ use super::{ApiRequest, Decided, settings};
 use crate::content::{Content, Reference};
 use crate::error::{ApiError, Code};
 use crate::parsing::{Dependencies, parse_stored};
+use crate::records::Indexes;
 use crate::state::{Entry, State, Version, Versions, latest_of};
 use crate::subject::{DEFAULT_CONTEXT, Subject};
 
@@ -154,17 +155,26 @@ pub(super) fn formatted(
 ) -> Result<Value, ApiError> {
     let mut members = members(request, entry)?;
     let content = &entry.version.schema.content;
-    if let Some(text) = formatted_text(request, content, || parse_stored(state, entry))? {
+
+    // Another registry's records may not count the entries, and JavaScript then reads them right as they are.
+    let version = entry.version;
+    let counts_entries = version.indexes == Some(Indexes::CountEntries)
+        || (version.is_variant && content.text.contains("map_entry"));
+
+    let parse = || parse_stored(state, entry);
+    if let Some(text) = formatted_text(request, content, counts_entries, parse)? {
         members.insert("schema".to_owned(), json!(text));
     }
 
     Ok(members.into())
 }
 
-/// The text of a schema in the `format` of the request. `None` if that is the stored text.
+/// The text of a schema in the `format` of the request. `None` if that is the stored text. `counts_entries` says
+/// whether its records are known to count the entries of maps.
 pub(super) fn formatted_text(
     request: &ApiRequest,
     content: &Content,
+    counts_entries: bool,
     parse: impl FnOnce() -> Result<Schema, ApiError>,
 ) -> Result<Option<String>, ApiError> {
     match (
@@ -172,6 +182,11 @@ pub(super) fn formatted_text(
         SchemaType::named(&content.type_name),
     ) {
         (Some("serialized"), Some(SchemaType::Protobuf)) => match parse()? {
+            Schema::Protobuf(schema)
+                if counts_entries && request.client == ClientFamily::JavaScript =>
+            {
+                Ok(Some(schema.serialized_with_placeholders()))
+            }
             Schema::Protobuf(schema) => Ok(Some(schema.serialized())),
             Schema::Avro(_) | Schema::Json(_) => Ok(None),
         },
@@ -350,6 +365,12 @@ fn agreed<'a>(
         ))),
         None => Ok(Some(first)),
     }
+}
+
+/// Whether an id means different schemas in different contexts.
+pub(super) fn collides(state: &State, id: i32) -> bool {
+    let holders = state.contexts().filter_map(|it| state.by_id(it, id));
+    agreed(state, holders).is_err()
 }
 
 pub(super) fn referrers(

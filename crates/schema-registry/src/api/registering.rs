@@ -4,14 +4,15 @@ use dohle_schemas::Strictness;
 use dohle_security::Operation;
 use serde_json::{Value, json};
 
-use super::candidate::{Candidate, is_empty};
+use super::candidate::{Candidate, Moves, is_empty};
 use super::modes::{self, Mode};
-use super::reading::{self, Filter, no_schema};
+use super::reading::{self, Filter, collides, no_schema};
 use super::{Answer, ApiRequest, Decided, Decision, Right, compatibility, settings};
 use crate::content::{Metadata, VERSION_PROPERTY};
+use crate::continuity::Site;
 use crate::error::{ApiError, Code};
 use crate::parsing::Dependencies;
-use crate::records::SchemaValue;
+use crate::records::{Indexes, SchemaValue};
 use crate::state::{Entry, State};
 use crate::subject::Subject;
 
@@ -22,8 +23,10 @@ pub(super) fn look_up(state: &State, request: &ApiRequest, subject: &Subject) ->
 
         let candidate = Candidate::of(state, request, subject)?.for_lookup();
         let moves = candidate.moves_in_lookup();
-        candidate
-            .find(state, subject, filter, moves)
+        let moved = candidate.with_messages_first(state, subject)?;
+        moved
+            .and_then(|moved| moved.find(state, subject, filter, Moves::Differ))
+            .or_else(|| candidate.find(state, subject, filter, moves))
             .or_else(|| candidate.find_as_confluent(state, subject, filter, moves))
             .ok_or_else(no_schema)
     })?;
@@ -31,7 +34,12 @@ pub(super) fn look_up(state: &State, request: &ApiRequest, subject: &Subject) ->
     Ok(reading::formatted(state, request, found)?.into())
 }
 
-pub(super) fn register(state: &State, request: &ApiRequest, subject: &Subject) -> Decided {
+pub(super) fn register(
+    state: &State,
+    site: &Site,
+    request: &ApiRequest,
+    subject: &Subject,
+) -> Decided {
     subject.check()?;
 
     if subject.name().is_empty() {
@@ -47,8 +55,11 @@ pub(super) fn register(state: &State, request: &ApiRequest, subject: &Subject) -
         let found = candidate.find_as_confluent(state, subject, Filter::Live, moves)?;
         (candidate.is_made_by_serializer() && state.is_inherited(found.version)).then_some(found)
     };
-    let known = candidate
-        .find(state, subject, Filter::Live, moves)
+    let moved = candidate.with_messages_first(state, subject)?;
+    let moved = moved.filter(|_| mode != Mode::Import);
+    let known = (moved.as_ref())
+        .and_then(|moved| moved.find(state, subject, Filter::Live, Moves::Differ))
+        .or_else(|| candidate.find(state, subject, Filter::Live, moves))
         .or_else(inherited);
 
     if let Some(known) = known {
@@ -58,20 +69,14 @@ pub(super) fn register(state: &State, request: &ApiRequest, subject: &Subject) -
             .is_some_and(|number| number != known.number);
         let is_import_of_another = has_other_number && mode == Mode::Import;
         if !has_other_id && !is_import_of_another {
-            return answer_for_known(state, request, known);
+            return answer_for_known(state, request, &candidate, known);
         }
     }
 
     modes::check_writable(state, subject)?;
 
-    // A descriptor lacks the options that nothing declares, so that of an old version could become the latest one.
-    if request.flag("onlyVariant")? && candidate.original(state, subject).is_none() {
-        return Err(Code::NotPermitted.because(format!(
-            "The schema is no variant of a live version of {subject}, so onlyVariant=true refuses it."
-        )));
-    }
-
-    let formatted = reading::formatted_text(request, &candidate.content, || {
+    let candidate = moved.unwrap_or(candidate);
+    let formatted = reading::formatted_text(request, &candidate.content, false, || {
         Dependencies::of(state, subject, &candidate.content)?.parse(
             &candidate.content.type_name,
             &candidate.content.text,
@@ -87,7 +92,7 @@ pub(super) fn register(state: &State, request: &ApiRequest, subject: &Subject) -
         (_, Some(_)) => Err(Code::NotPermitted.because(format!(
             "Subject {subject} is not in import mode, so a schema cannot choose its id. Set the mode IMPORT."
         ))),
-        (_, None) => add(state, subject, candidate),
+        (_, None) => add(state, site, request, subject, candidate),
     }?;
 
     if let (Answer::Json(answer), Some(text)) = (&mut decision.answer, formatted) {
@@ -97,18 +102,54 @@ pub(super) fn register(state: &State, request: &ApiRequest, subject: &Subject) -
     Ok(decision)
 }
 
-fn answer_for_known(state: &State, request: &ApiRequest, entry: Entry<'_>) -> Decided {
+fn answer_for_known(
+    state: &State,
+    request: &ApiRequest,
+    candidate: &Candidate,
+    entry: Entry<'_>,
+) -> Decided {
     let mut answer = reading::formatted(state, request, entry)?;
     if let Some(members) = answer.as_object_mut() {
         members.remove("subject");
     }
 
-    Ok(answer.into())
+    // The file has been mended, and now has the order of this version.
+    let is_mended = entry.version.indexes == Some(Indexes::Moved) && candidate.is_file_itself();
+    if !is_mended || modes::check_writable(state, entry.subject).is_err() {
+        return Ok(answer.into());
+    }
+
+    let value = SchemaValue {
+        indexes: None,
+        is_variant: entry.version.is_variant && !is_form_of_latest(state, candidate, entry),
+        ..entry.version.value()
+    };
+    let right = Right::Topic(Operation::Write, entry.subject.topic());
+    let record = value.into_record(entry.subject, entry.number);
+    Ok(Decision::changing(answer, right, vec![record]))
 }
 
-fn add(state: &State, subject: &Subject, candidate: Candidate) -> Decided {
+/// Whether a variant belongs to the latest version, which the mended file replaces.
+fn is_form_of_latest(state: &State, candidate: &Candidate, variant: Entry<'_>) -> bool {
+    candidate.original(state, variant.subject).is_none()
+}
+
+fn add(
+    state: &State,
+    site: &Site,
+    request: &ApiRequest,
+    subject: &Subject,
+    candidate: Candidate,
+) -> Decided {
     settings::check_understood(state, subject)?;
     candidate.check_new(state, subject)?;
+
+    let warning = match candidate.ambiguity(subject) {
+        Some(problem) if !request.allows_ambiguous_indexes => {
+            return Err(Code::InvalidSchema.because(problem));
+        }
+        problem => problem,
+    };
 
     let number = next_version(state, subject)?;
     if candidate.version.is_some_and(|wanted| wanted != number) {
@@ -137,6 +178,7 @@ fn add(state: &State, subject: &Subject, candidate: Candidate) -> Decided {
         ));
     }
 
+    let indexes = candidate.indexes();
     let mut content = candidate.content;
     let metadata = content.metadata.or_else(|| {
         Some(Box::new(inherited(
@@ -148,7 +190,7 @@ fn add(state: &State, subject: &Subject, candidate: Candidate) -> Decided {
 
     let known = state
         .by_guid(subject.context(), content.guid())
-        .find(|it| it.version.schema.content == content);
+        .find(|it| it.version.schema.content == content && !collides(state, it.version.id));
     let id = match known {
         Some(entry) => entry.version.id,
         None if state.has_forgotten_ids() => {
@@ -159,18 +201,24 @@ fn add(state: &State, subject: &Subject, candidate: Candidate) -> Decided {
             ));
         }
         None => state
-            .highest_id(subject.context())
+            .highest_possible_id(site)
             .checked_add(1)
-            .ok_or_else(|| used_up("ids of this context"))?,
+            .ok_or_else(|| used_up("ids"))?,
     };
 
     let value = SchemaValue {
         is_variant: original.is_some(),
+        indexes,
         ..SchemaValue::new(id, content)
     };
 
     let right = Right::Topic(Operation::Write, subject.topic());
-    Ok(stored(subject, number, value, right))
+    let mut decision = stored(subject, number, value, right);
+    if let Some(change) = &mut decision.change {
+        change.warning = warning;
+    }
+
+    Ok(decision)
 }
 
 fn check_compatible(state: &State, subject: &Subject, new: &Candidate) -> Result<(), ApiError> {
@@ -224,8 +272,13 @@ fn import(state: &State, subject: &Subject, candidate: Candidate, id: i32) -> De
         .version(subject, number)
         .filter(|entry| entry.version.id != id)
     {
+        let remedy = if taken.version.is_deleted {
+            " It is only softly deleted. Delete it with permanent=true first."
+        } else {
+            ""
+        };
         let message = format!(
-            "Version {number} of {subject} has the id {}, and not {id}.",
+            "Version {number} of {subject} has the id {}, and not {id}.{remedy}",
             taken.version.id
         );
         return Err(Code::IdMismatch.because(message));

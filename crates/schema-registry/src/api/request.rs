@@ -13,12 +13,14 @@ use super::Decided;
 use crate::error::{ApiError, Code};
 use crate::subject::DEFAULT_CONTEXT;
 
-/// The parameters of Confluent's that are refused. Only a change of the mode takes `force`.
-const UNSUPPORTED: [&str; 6] = [
+/// The parameters that are refused. Only a change of the mode takes `force`. Without `onlyVariant` of version 0.4.0, a
+/// registration could become the latest version.
+const UNSUPPORTED: [&str; 7] = [
     "aliases",
     "deletedAsNegative",
     "findTags",
     "force",
+    "onlyVariant",
     "recursive",
     "ruleType",
 ];
@@ -39,6 +41,8 @@ pub(crate) struct ApiRequest {
     /// The context of subjects that name none. A path may begin with `/contexts/NAME`.
     pub(super) context: String,
     pub(super) client: ClientFamily,
+    /// Whether a new Protobuf schema may have a message after a map.
+    pub(crate) allows_ambiguous_indexes: bool,
     segments: Vec<String>,
     parameters: Vec<(String, String)>,
     body: Bytes,
@@ -75,6 +79,7 @@ impl ApiRequest {
             method,
             context,
             client: ClientFamily::Other,
+            allows_ambiguous_indexes: false,
             segments,
             parameters,
             body,

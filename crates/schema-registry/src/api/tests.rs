@@ -4,15 +4,19 @@ mod confluent;
 mod contexts;
 mod deleting;
 mod foreign;
+mod indexes;
 mod losses;
 mod old_clients;
 mod registering;
 
 use std::collections::HashMap;
 
+use hyper::HeaderMap;
+use hyper::header::USER_AGENT;
 use serde_json::{Value, json};
 
 use super::{Answer, ApiRequest, Decided, decide};
+use crate::continuity::{Site, Writer};
 use crate::records::Record;
 use crate::state::{Origin, State};
 
@@ -21,11 +25,21 @@ struct Registry {
     state: State,
     log: Vec<(i64, Record, Origin)>,
     end_offset: i64,
+    site: Site,
+    /// Most tests stand for a registry that has taken such files, as version 0.4.0 did.
+    refuses_ambiguous_indexes: bool,
 }
 
 impl Registry {
     fn append(&mut self, record: Record, origin: Origin) {
         self.state.apply(self.end_offset, &record, origin);
+
+        let writer = Writer {
+            cluster_id: self.site.cluster_id.clone(),
+            leader_epoch: self.site.leader_epoch,
+        };
+        self.state.note_writer(&record, writer);
+
         self.log.push((self.end_offset, record, origin));
         self.end_offset += 1;
     }
@@ -58,18 +72,32 @@ impl Registry {
 
     /// `line` has the method and the address.
     fn decide(&self, line: &str, body: &Value) -> Decided {
+        self.decide_for("", line, body)
+    }
+
+    /// Like [`Self::decide`], for a client with this `User-Agent`.
+    fn decide_for(&self, agent: &str, line: &str, body: &Value) -> Decided {
         let (method, address) = line.split_once(' ').unwrap();
+        let headers = HeaderMap::from_iter([(USER_AGENT, agent.parse().unwrap())]);
         let request = ApiRequest::new(
             method.parse().unwrap(),
             &address.parse().unwrap(),
             body.to_string().into(),
         )?;
-        decide(&self.state, Some("cluster"), &request)
+
+        let mut request = request.sent_with(&headers);
+        request.allows_ambiguous_indexes = !self.refuses_ambiguous_indexes;
+        decide(&self.state, &self.site, &request)
     }
 
     /// Returns the answer, or the error code.
     fn send(&mut self, line: &str, body: &Value) -> Result<Value, u16> {
-        let decision = self.decide(line, body).map_err(|error| error.code as u16)?;
+        self.send_as("", line, body)
+    }
+
+    fn send_as(&mut self, agent: &str, line: &str, body: &Value) -> Result<Value, u16> {
+        let decision = self.decide_for(agent, line, body);
+        let decision = decision.map_err(|error| error.code as u16)?;
         decision
             .change
             .into_iter()

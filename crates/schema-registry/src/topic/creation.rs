@@ -50,6 +50,8 @@ impl Topic {
         let replicas = self.replica_count().await?;
         let configs = [
             (CLEANUP_POLICY, "compact".to_owned()),
+            // Apache Kafka would confirm an id that is only in memory.
+            ("flush.messages", "1".to_owned()),
             ("max.message.bytes", MESSAGE_BYTES_MAX.to_string()),
             (
                 "min.insync.replicas",

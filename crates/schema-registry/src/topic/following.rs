@@ -13,8 +13,9 @@ use dohle_seams::live::LiveClock;
 use dohle_seams::{Backoff, WallClock as _};
 use tokio::time::timeout;
 
-use super::transaction::HEADER;
+use super::transaction::{CLUSTER_HEADER, HEADER};
 use super::{Contents, PATIENCE, Progress, Topic, only};
+use crate::continuity::Writer;
 use crate::error::ApiError;
 use crate::records::{Key, Record};
 use crate::state::{Origin, State};
@@ -95,13 +96,12 @@ impl Topic {
         // The client's own retries are meant for a caller who waits, and would be too frequent in a long outage.
         let cluster = self.cluster.without_retries();
 
-        if self.cluster_id.borrow().is_none() {
-            let metadata = cluster
-                .operation_within("metadata", PATIENCE)
-                .metadata(Some(&[]))
-                .await?;
-            self.cluster_id.replace(metadata.cluster_id);
-        }
+        // After a restore or a failover, the same addresses may lead to another cluster.
+        let metadata = cluster
+            .operation_within("metadata", PATIENCE)
+            .metadata(Some(&[]))
+            .await?;
+        self.cluster_id.replace(metadata.cluster_id);
 
         let has_guard = self.has_visible_guard().await?;
         let reader = self.open(&cluster).await?;
@@ -383,12 +383,26 @@ impl Contents {
                 _ => Origin::Foreign,
             };
 
+            let cluster_id = record
+                .headers
+                .iter()
+                .find(|(name, _)| name == CLUSTER_HEADER);
+            let cluster_id = cluster_id.and_then(|(_, id)| str::from_utf8(id.as_ref()?).ok());
+            let writer = Writer {
+                cluster_id: cluster_id.map(str::to_owned),
+                leader_epoch: header.partition_leader_epoch,
+            };
+
             let offset = record.offset;
             let record = Record {
                 key: record.key.unwrap_or_default(),
                 value: record.value,
             };
             self.state.apply(offset, &record, origin);
+
+            if origin != Origin::Aborted {
+                self.state.note_writer(&record, writer);
+            }
 
             if !self.former.is_empty()
                 && let Some((Key::Schema(subject, number), _)) = Key::decode(&record.key)

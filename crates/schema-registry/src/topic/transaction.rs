@@ -25,6 +25,8 @@ use crate::records::{Key, Record};
 
 /// Marks the records of this registry.
 pub(super) const HEADER: &str = "dohle.registry";
+/// Has the id of the cluster in which a record was written.
+pub(super) const CLUSTER_HEADER: &str = "dohle.cluster";
 /// After this time, the brokers abort the transaction of an instance that has died.
 const TIMEOUT_MS: i32 = 15_000;
 /// The last versions in the protocol of transactions that every Kafka speaks.
@@ -239,12 +241,16 @@ impl<'a> Transaction<'a> {
         let mut batch = BatchBuilder::default()
             .producer(self.producer.0, self.producer.1, 0)
             .transactional();
+        let cluster_id = self.topic.site().cluster_id;
         for record in records {
             batch.record(
                 LiveClock.now_ms(),
                 Some(&record.key),
                 record.value.as_deref(),
-                &[(HEADER, Some(b"1"))],
+                &[
+                    (HEADER, Some(b"1")),
+                    (CLUSTER_HEADER, cluster_id.as_deref().map(str::as_bytes)),
+                ],
             );
         }
 

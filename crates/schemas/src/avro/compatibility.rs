@@ -1,11 +1,12 @@
 //! Whether a reader's schema resolves all data of a writer's, by the rules of Java's `SchemaCompatibility`.
 //!
 //! These ignore logical types, and the namespaces of types. A pair that is met again within its own comparison passes.
+//! Changes of [`values`] are collected beside the verdicts, because they do not affect which branch a reader takes.
 
 use std::collections::HashMap;
 
 use super::model::{Declaration, Enum, Field, Record, Type};
-use super::{Schema, names};
+use super::{Schema, names, values};
 use crate::limits::INCOMPATIBILITIES_MAX;
 use crate::{Effort, Incompatibility, TooComplex};
 
@@ -27,10 +28,13 @@ impl Schema {
             branches: HashMap::new(),
             path: vec![names::simple(&self.definition(self.root).name)],
             found: Vec::new(),
+            changed: Vec::new(),
         };
 
         comparison.compare(self.root, writer.root, 0)?;
-        Ok(comparison.found)
+
+        let all = comparison.found.into_iter().chain(comparison.changed);
+        Ok(all.take(INCOMPATIBILITIES_MAX).collect())
     }
 }
 
@@ -67,6 +71,7 @@ struct Comparison<'a> {
     branches: HashMap<usize, Branches<'a>>,
     path: Vec<&'a str>,
     found: Vec<Incompatibility>,
+    changed: Vec<Incompatibility>,
 }
 
 impl<'a> Comparison<'a> {
@@ -108,13 +113,39 @@ impl<'a> Comparison<'a> {
                 self.compare_symbols(&reader.name, read, written)?
             }
             (Type::Fixed(read), Type::Fixed(written)) => {
+                self.compare_values(reader, writer)?;
                 self.compare_sizes(&reader.name, *read, *written)?
             }
-            (read, written) if is_promotable(written, read) => return Ok(Verdict::Compatible),
+            (read, written) if is_promotable(written, read) => {
+                self.compare_values(reader, writer)?;
+                return Ok(Verdict::Compatible);
+            }
             _ => return self.report_types(reader, writer),
         };
 
         Ok(contents.and(self.compare_names(reader, writer)?))
+    }
+
+    fn compare_values(
+        &mut self,
+        reader: &Declaration,
+        writer: &Declaration,
+    ) -> Result<(), TooComplex> {
+        if self.changed.len() < INCOMPATIBILITIES_MAX
+            && let Some(problem) = values::change(reader, writer)
+        {
+            let path = self.path()?;
+            self.changed.push(Incompatibility {
+                kind: Incompatibility::VALUE_CHANGED,
+                path,
+                problem,
+                remedy: "Keep the type, and use a new field with a default. If no value is affected, set the \
+                         compatibility to NONE for this change."
+                    .to_owned(),
+            });
+        }
+
+        Ok(())
     }
 
     fn compare_within(
@@ -333,6 +364,18 @@ impl<'a> Comparison<'a> {
             return Ok(Verdict::Incompatible);
         }
 
+        let path = self.path()?;
+        self.found.push(Incompatibility {
+            kind,
+            path,
+            problem: problem(),
+            remedy: remedy.to_owned(),
+        });
+
+        Ok(Verdict::Incompatible)
+    }
+
+    fn path(&mut self) -> Result<String, TooComplex> {
         let mut path = String::new();
         for segment in &self.path {
             // Unions discard reports, so their limit does not bound this work.
@@ -345,14 +388,7 @@ impl<'a> Comparison<'a> {
             path.push_str(segment);
         }
 
-        self.found.push(Incompatibility {
-            kind,
-            path,
-            problem: problem(),
-            remedy: remedy.to_owned(),
-        });
-
-        Ok(Verdict::Incompatible)
+        Ok(path)
     }
 }
 

@@ -1,4 +1,4 @@
-//! The logical types that Java knows. They matter only to the normalised text.
+//! The logical types that Java knows.
 
 use super::model::{Declaration, Properties, Type};
 use crate::json::Json;
@@ -34,7 +34,7 @@ pub(super) fn attributes(declaration: &Declaration) -> Properties {
 }
 
 /// The precision and the scale of a valid decimal.
-fn decimal(declaration: &Declaration) -> Option<(i32, i32)> {
+pub(super) fn decimal(declaration: &Declaration) -> Option<(i32, i32)> {
     let int = |json: &Json| i32::try_from(json.as_i64()?).ok();
     let precision = int(declaration.property("precision")?)?;
     let scale = declaration.property("scale").map_or(Some(0), int)?;

@@ -1,7 +1,7 @@
 //! Whether one schema reads the messages of another one, by the rules of Confluent's registry.
 //!
-//! Messages match by name, and fields by number. The names of fields, the values of enums, options, services and
-//! reservations do not matter.
+//! Messages match by name, and fields by number. Options, services and reservations do not matter. Beyond these rules,
+//! a reader must get the value that was written, under the name that it was written with.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
@@ -14,6 +14,10 @@ use crate::{Effort, Incompatibility, TooComplex};
 const NEW_NUMBER: &str =
     "Keep the field as it was, or reserve its number and add a field with a new one.";
 
+const KEEP_NUMBERS: &str = "Keep the numbers of the existing names.";
+const KEEP_TYPE: &str = "Keep the type, and add a field with a new number. If no value is affected, set the \
+                         compatibility to NONE for this change.";
+
 pub(super) fn compare(
     reader: &Schema,
     writer: &Schema,
@@ -25,6 +29,7 @@ pub(super) fn compare(
         effort,
         pending: VecDeque::new(),
         met: HashSet::new(),
+        met_enums: HashSet::new(),
         found: Vec::new(),
     };
 
@@ -59,6 +64,22 @@ fn scalar_group(kind: Type) -> Type {
     }
 }
 
+/// Whether a scalar type holds every value of another one in its group.
+fn holds(reader: Type, writer: Type) -> bool {
+    reader == writer
+        || matches!(
+            (writer, reader),
+            (Type::Bool, _)
+                | (
+                    Type::Int32 | Type::Enum(_),
+                    Type::Int32 | Type::Int64 | Type::Enum(_)
+                )
+                | (Type::Uint32, Type::Int64 | Type::Uint64)
+                | (Type::Sint32, Type::Sint64)
+                | (Type::String, Type::Bytes)
+        )
+}
+
 fn map_entry<'a>(schema: &'a Schema, field: &Field) -> Option<&'a Message> {
     schema.message_of(field.kind).filter(|it| it.is_map_entry)
 }
@@ -86,6 +107,7 @@ struct Comparison<'a> {
     /// The ids of a reader's and a writer's message.
     pending: VecDeque<(usize, usize)>,
     met: HashSet<(usize, usize)>,
+    met_enums: HashSet<(usize, usize)>,
     found: Vec<Incompatibility>,
 }
 
@@ -169,6 +191,15 @@ impl Comparison<'_> {
 
             if let Some(written) = writer.field(field.number) {
                 self.fields(&path, field, written);
+                self.enums(&path, field, written)?;
+
+                if field.name != written.name && writer.field_named(&field.name).is_some() {
+                    let problem = format!(
+                        "The reader's {} gets what the writer has in {}, whose number it has taken.",
+                        field.name, written.name
+                    );
+                    self.report(Incompatibility::VALUE_CHANGED, &path, problem, KEEP_NUMBERS);
+                }
             } else if field.is_required {
                 let problem = format!(
                     "The reader requires the field {}, and the writer lacks it.",
@@ -292,6 +323,40 @@ impl Comparison<'_> {
         Ok(())
     }
 
+    /// Compares the enums of two fields, or of the values of two maps.
+    fn enums(&mut self, path: &str, reader: &Field, writer: &Field) -> Result<(), TooComplex> {
+        let value_type = |schema, field: &Field| {
+            let value = map_entry(schema, field).and_then(|entry| entry.field(2));
+            value.map_or(field.kind, |value| value.kind)
+        };
+        let (Type::Enum(reader_id), Type::Enum(writer_id)) = (
+            value_type(self.reader, reader),
+            value_type(self.writer, writer),
+        ) else {
+            return Ok(());
+        };
+        if !self.met_enums.insert((reader_id, writer_id)) {
+            return Ok(());
+        }
+
+        let read = self.reader.enumeration(reader_id);
+        let written = self.writer.enumeration(writer_id);
+        for value in &written.values {
+            self.effort.step(0)?;
+
+            if let Some(number) = read.number_of(&value.name).filter(|it| *it != value.number) {
+                let problem = format!(
+                    "The value {} has the number {number} in the reader, and {} in the writer.",
+                    value.name, value.number
+                );
+                self.report(Incompatibility::VALUE_CHANGED, path, problem, KEEP_NUMBERS);
+                break;
+            }
+        }
+
+        Ok(())
+    }
+
     fn fields(&mut self, path: &str, reader: &Field, writer: &Field) {
         let change = match (
             map_entry(self.reader, reader),
@@ -300,7 +365,8 @@ impl Comparison<'_> {
             (Some(reader), Some(writer)) => {
                 let changes = [1, 2]
                     .map(|number| self.type_change(reader.field(number)?, writer.field(number)?));
-                changes.into_iter().flatten().next()
+                let changes = changes.into_iter().flatten();
+                changes.min_by_key(|kind| *kind == Incompatibility::VALUE_CHANGED)
             }
             (None, None) => self.type_change(reader, writer),
             _ => Some("FIELD_KIND_CHANGED"),
@@ -314,19 +380,27 @@ impl Comparison<'_> {
             let problem = format!(
                 "The field {number} has the type {read} in the reader, and {written} in the writer."
             );
-            return self.report(kind, path, problem, NEW_NUMBER);
+            if kind != Incompatibility::VALUE_CHANGED {
+                return self.report(kind, path, problem, NEW_NUMBER);
+            }
+
+            let problem = format!("{problem} The reader's does not hold all of these values.");
+            self.report(kind, path, problem, KEEP_TYPE);
         }
 
-        let (Some(read), Some(written)) = (reader.label, writer.label) else {
-            return;
-        };
-
-        if read != written && reader.kind.is_packable() {
+        if let (Some(read), Some(written)) = (reader.label, writer.label)
+            && read != written
+            && reader.kind.is_packable()
+        {
             let read = read.keyword();
             let written = written.keyword();
             let problem =
                 format!("The field {number} is {read} in the reader, and {written} in the writer.");
             self.report("FIELD_NUMERIC_LABEL_CHANGED", path, problem, NEW_NUMBER);
+        } else if writer.is_repeated() && !reader.is_repeated() {
+            let problem =
+                format!("The writer repeats the field {number}, and the reader keeps one value.");
+            self.report(Incompatibility::VALUE_CHANGED, path, problem, KEEP_TYPE);
         }
     }
 
@@ -347,9 +421,10 @@ impl Comparison<'_> {
                 None
             }
             (Type::Message(_), _) | (_, Type::Message(_)) => Some("FIELD_KIND_CHANGED"),
-            (read, written) => {
-                (scalar_group(read) != scalar_group(written)).then_some("FIELD_SCALAR_KIND_CHANGED")
+            (read, written) if scalar_group(read) != scalar_group(written) => {
+                Some("FIELD_SCALAR_KIND_CHANGED")
             }
+            (read, written) => (!holds(read, written)).then_some(Incompatibility::VALUE_CHANGED),
         }
     }
 }

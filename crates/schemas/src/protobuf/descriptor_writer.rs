@@ -17,9 +17,17 @@ use super::wire::{self, Value};
 const DEFAULT_FILE_NAME: &str = "default";
 const MAP_ENTRY_OPTION: u64 = 7;
 
-pub(super) fn write(schema: &Schema) -> Vec<u8> {
+/// The messages that a descriptor has besides those of its schema.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Placeholders {
+    None,
+    ForEntries,
+}
+
+pub(super) fn write(schema: &Schema, placeholders: Placeholders) -> Vec<u8> {
     Writer {
         schema,
+        placeholders,
         syntax: schema.syntax(OWN_FILE),
     }
     .file()
@@ -83,6 +91,7 @@ fn hidden_oneof_name(field: &Field, taken: &mut HashSet<String>) -> String {
 
 struct Writer<'a> {
     schema: &'a Schema,
+    placeholders: Placeholders,
     syntax: Syntax,
 }
 
@@ -156,9 +165,15 @@ impl Writer<'_> {
         [messages, enums, extensions]: [u64; 3],
         scope: &Scope,
     ) {
-        self.schema
-            .messages_in(scope)
-            .for_each(|message| descriptor.bytes(messages, self.message(message).0));
+        for message in self.schema.messages_in(scope) {
+            descriptor.bytes(messages, self.message(message).0);
+
+            if message.shifts_indexes && self.placeholders == Placeholders::ForEntries {
+                let name = format!("{}_placeholder", simple(&message.full_name));
+                descriptor.bytes(messages, Descriptor::named(&name).0);
+            }
+        }
+
         scope
             .enums
             .iter()

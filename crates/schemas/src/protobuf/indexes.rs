@@ -37,6 +37,21 @@ impl Schema {
         own.any(|it| it.is_implicit && it.shifts_indexes)
     }
 
+    /// The full name of the first such message, and the name of the map before it.
+    #[must_use]
+    pub fn ambiguous_message(&self) -> Option<(&str, &str)> {
+        let mut own = self.messages.iter().filter(|it| it.file == OWN_FILE);
+        own.find_map(|outer| {
+            let mut nested = self.messages_in(&outer.scope);
+            let entry = nested.find(|it| it.is_implicit && it.shifts_indexes)?;
+            let message = nested.find(|it| !it.is_map_entry)?;
+
+            let is_map = |kind| self.full_name_of(kind) == Some(entry.full_name.as_str());
+            let map = outer.fields.iter().find(|field| is_map(field.kind))?;
+            Some((message.full_name.as_str(), map.name.as_str()))
+        })
+    }
+
     /// Whether the descriptors of two schemas with the same [lookup text](crate::Schema::lookup_text) give each message
     /// the same index. That text ignores where a `map<>` field or a group stands among the nested messages.
     #[must_use]

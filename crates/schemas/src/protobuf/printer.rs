@@ -26,6 +26,8 @@ pub(super) enum Style {
     Canonical,
     /// Like `Canonical`, but every map is a `map<>`, as in the file that `protoc` has read.
     Source,
+    /// Like `Source`, with the other nested messages before the maps.
+    MessagesFirst,
     /// Types have their full names, options have one spelling, and all but messages and enums is sorted.
     Normalized,
     /// Normalized, and every map is a `map<>`, even if that changes indexes.
@@ -39,7 +41,7 @@ pub(super) enum Style {
 
 impl Style {
     fn is_as_written(self) -> bool {
-        matches!(self, Self::Canonical | Self::Source)
+        matches!(self, Self::Canonical | Self::Source | Self::MessagesFirst)
     }
 
     fn is_for_lookup(self) -> bool {
@@ -133,7 +135,9 @@ impl<'a> Printer<'a> {
 
     fn settings(&self, options: Options) -> Cow<'a, [Setting]> {
         match self.style {
-            Style::Canonical | Style::Source => Cow::Borrowed(self.schema.settings(options)),
+            Style::Canonical | Style::Source | Style::MessagesFirst => {
+                Cow::Borrowed(self.schema.settings(options))
+            }
             Style::Normalized | Style::Folded | Style::Lookup => {
                 options::normalized(self.schema, options)
             }
@@ -143,7 +147,10 @@ impl<'a> Printer<'a> {
 
     /// Whether a message is printed as a part of its field.
     fn is_inline(&self, message: &Message) -> bool {
-        let is_folded = matches!(self.style, Style::Folded | Style::Source);
+        let is_folded = matches!(
+            self.style,
+            Style::Folded | Style::Source | Style::MessagesFirst
+        );
         let keeps_place = message.shifts_indexes && !message.is_implicit && !is_folded;
         message.is_inline && !keeps_place
     }
@@ -163,7 +170,7 @@ impl<'a> Printer<'a> {
     fn file(&mut self, file: &'a File) {
         // A descriptor does not say whether the text named proto2.
         let shows_proto2 = match self.style {
-            Style::Canonical | Style::Source => file.syntax.is_some(),
+            Style::Canonical | Style::Source | Style::MessagesFirst => file.syntax.is_some(),
             Style::Normalized | Style::Folded => true,
             Style::Lookup | Style::Reduced => false,
         };
@@ -220,9 +227,13 @@ impl<'a> Printer<'a> {
             }
         }
 
+        let mut order = scope.messages.clone();
+        if self.style == Style::MessagesFirst {
+            order.sort_by_key(|id| messages[*id].is_map_entry);
+        }
+
         PendingMessages {
-            places: scope
-                .messages
+            places: order
                 .iter()
                 .enumerate()
                 .map(|(place, id)| (*id, place))
@@ -335,7 +346,7 @@ impl<'a> Printer<'a> {
         self.section();
 
         let mut fields = self.sorted(&message.fields, |field| field.number);
-        if self.style == Style::Source {
+        if matches!(self.style, Style::Source | Style::MessagesFirst) {
             self.restore_order_of_maps(&mut fields, &pending);
         }
 

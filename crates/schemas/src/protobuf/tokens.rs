@@ -21,7 +21,7 @@ impl<'a> Tokens<'a> {
             let missing = |expected| SchemaError::syntax(expected, text, position);
             let (length, is_token) = match rest.as_bytes() {
                 [b' ' | b'\t'..=b'\r', ..] => (1, false),
-                [b'/', b'/', ..] => (rest.find('\n').unwrap_or(rest.len()), false),
+                [b'/', b'/', ..] => (rest.find(['\n', '\r']).unwrap_or(rest.len()), false),
                 [b'/', b'*', ..] => (
                     rest[2..]
                         .find("*/")

@@ -89,7 +89,8 @@ fn reads(reader: &Schema, writer: &Schema) -> bool {
     reader
         .incompatibilities(writer, &mut Effort::default())
         .expect("the schemas are small")
-        .is_empty()
+        .iter()
+        .all(|it| it.kind == dohle_schemas::Incompatibility::VALUE_CHANGED)
 }
 
 /// Why our answer, which is no refusal, differs from the judge's on purpose.

@@ -1,15 +1,17 @@
 //! The rules for changes.
 
-use dohle_schemas::{Effort, Reference, Schema, SchemaType, Strictness};
+use dohle_schemas::{Effort, Incompatibility, Reference, Schema, SchemaType, Strictness};
 
 use crate::{new, parse, proto3};
 
+/// What Confluent finds, too.
 fn findings(reader: &Schema, writer: &Schema) -> String {
     let found = reader
         .incompatibilities(writer, &mut Effort::default())
         .unwrap();
     found
         .iter()
+        .filter(|it| it.kind != Incompatibility::VALUE_CHANGED)
         .map(|it| format!("{} {}", it.kind, it.path))
         .collect::<Vec<_>>()
         .join(", ")
@@ -217,4 +219,43 @@ fn a_renamed_oneof_keeps_its_members() {
         (way, "oneof means { bool c = 3; }", ""),
     ];
     check(in_message, &cases);
+}
+
+#[test]
+fn a_change_of_values_is_incompatible_although_confluent_accepts_it() {
+    let with_enum = |values: &str| format!("enum S {{ {values} }} S s = 1;");
+
+    for (writer, reader, changes) in [
+        ("int64 a = 1;", "int32 a = 1;", true),
+        ("int32 a = 1;", "int64 a = 1;", false),
+        ("int32 a = 1;", "uint32 a = 1;", true),
+        ("int32 a = 1;", "bool a = 1;", true),
+        ("fixed32 a = 1;", "sfixed32 a = 1;", true),
+        ("bytes a = 1;", "string a = 1;", true),
+        ("map<bool, int64> a = 1;", "map<bool, int32> a = 1;", true),
+        ("repeated string a = 1;", "string a = 1;", true),
+        ("string a = 1;", "repeated string a = 1;", false),
+        ("bool a = 1; bool b = 2;", "bool b = 1; bool a = 2;", true),
+        ("bool a = 1;", "bool renamed = 1;", false),
+        (
+            &with_enum("P = 0; Q = 1;"),
+            &with_enum("Q = 0; P = 1;"),
+            true,
+        ),
+        (
+            &with_enum("P = 0; Q = 1;"),
+            &with_enum("P = 0; R = 1;"),
+            false,
+        ),
+    ] {
+        let [written, read] =
+            [writer, reader].map(|it| parse(&proto3(&in_message(it)), Strictness::Stored).unwrap());
+        let found = read
+            .incompatibilities(&written, &mut Effort::default())
+            .unwrap();
+
+        let is_change = |it: &Incompatibility| it.kind == Incompatibility::VALUE_CHANGED;
+        assert!(found.iter().all(is_change), "{found:?}");
+        assert_eq!(!found.is_empty(), changes, "from {writer} to {reader}");
+    }
 }

@@ -37,7 +37,7 @@ pub(super) fn in_both_directions() -> Result<()> {
     let dev = Dev::start()?;
     let observer = Observer::new(&dev.bootstrap)?;
     let descriptors = dev.folder.path().join("descriptors");
-    compile_protobuf(&python, &descriptors)?;
+    compile_protobuf(&python, &["order.proto"], &descriptors)?;
 
     let play = |language: &str, action: &str, writer: &str| {
         let mut command = Command::new(if language == "python" {
@@ -87,8 +87,8 @@ pub(super) fn in_both_directions() -> Result<()> {
     Ok(())
 }
 
-/// Both languages make their message types from these descriptors, so that no generated code has to be kept.
-fn compile_protobuf(python: &Path, descriptors: &Path) -> Result<()> {
+/// All languages make their message types from these descriptors, so that no generated code has to be kept.
+pub(super) fn compile_protobuf(python: &Path, files: &[&str], descriptors: &Path) -> Result<()> {
     let mut protoc = Command::new(python);
     protoc.current_dir(clients("schemas"));
 
@@ -97,8 +97,8 @@ fn compile_protobuf(python: &Path, descriptors: &Path) -> Result<()> {
         "grpc_tools.protoc",
         "--proto_path=.",
         "--include_imports",
-        "order.proto",
     ]);
+    protoc.args(files);
 
     protoc.arg(format!("--descriptor_set_out={}", descriptors.display()));
     run_to_end(protoc)

@@ -7,23 +7,25 @@ use serde_json::{Value, json};
 use super::{Registry, record};
 use crate::api::{Answer, ApiRequest, decide};
 
-const WITH_MAP: &str = "syntax = 'proto3'; message M { map<bool, bool> a = 1; message Paid {} }";
+pub(super) const WITH_MAP: &str =
+    "syntax = 'proto3'; message M { map<bool, bool> a = 1; message Paid {} }";
 const WITH_ENTRY: &str = "syntax = 'proto3'; message M { repeated AEntry a = 1;
     message AEntry { option map_entry = true; bool key = 1; bool value = 2; } message Paid {} }";
-const MAP_LAST: &str = "syntax = 'proto3'; message M { message Paid {} map<bool, bool> a = 1; }";
+pub(super) const MAP_LAST: &str =
+    "syntax = 'proto3'; message M { message Paid {} map<bool, bool> a = 1; }";
 
-fn protobuf(text: &str) -> Value {
+pub(super) fn protobuf(text: &str) -> Value {
     json!({"schemaType": "PROTOBUF", "schema": text})
 }
 
-fn model(text: &str) -> dohle_schemas::protobuf::Schema {
+pub(super) fn model(text: &str) -> dohle_schemas::protobuf::Schema {
     match Schema::parse(SchemaType::Protobuf, text, &[], Strictness::Stored) {
         Ok(Schema::Protobuf(model)) => model,
         other => panic!("{other:?}"),
     }
 }
 
-fn descriptor(text: &str) -> Value {
+pub(super) fn descriptor(text: &str) -> Value {
     protobuf(&model(text).serialized())
 }
 
@@ -45,7 +47,7 @@ fn answer_with(registry: &Registry, header: (&str, &str), path: &str, body: &Val
 }
 
 fn json_of(registry: &Registry, request: &ApiRequest) -> Value {
-    let decision = decide(&registry.state, None, request).unwrap();
+    let decision = decide(&registry.state, &registry.site, request).unwrap();
     match decision.answer {
         Answer::Json(answer) => answer,
         Answer::Text(text) => panic!("{text}"),
@@ -132,13 +134,13 @@ fn a_variant_does_not_become_the_latest_version() {
     }
 }
 
-/// Does for a version of `a` what the loop in the release notes does. Returns the variant's number, or an error code.
+/// Registers the descriptor of a version of `a`. Returns the variant's number, or an error code.
 fn register_variant(registry: &mut Registry, version: i32) -> Result<i64, u16> {
     let line = format!("GET /subjects/a/versions/{version}?format=serialized");
     let stored = registry.call(&line).unwrap();
 
     let body = protobuf(stored["schema"].as_str().unwrap());
-    let answer = registry.send("POST /subjects/a/versions?onlyVariant=true", &body)?;
+    let answer = registry.send("POST /subjects/a/versions", &body)?;
     Ok(answer["version"].as_i64().unwrap())
 }
 
@@ -149,7 +151,6 @@ fn an_operator_registers_the_variant_that_serializers_look_up() {
     let mut registry = Registry::default();
     registry.send(REGISTER, &protobuf(WITH_MAP)).unwrap();
 
-    // The loop may run again, and then meets the variant, too.
     for version in [1, 1, 2] {
         assert_eq!(register_variant(&mut registry, version), Ok(2));
     }
@@ -164,18 +165,6 @@ fn an_operator_registers_the_variant_that_serializers_look_up() {
             assert_eq!(found, Some(2), "{line} {body}");
         }
     }
-}
-
-#[test]
-fn an_operator_who_asks_for_a_variant_never_gets_a_new_latest_version() {
-    let mut registry = Registry::default();
-    let file = WITH_MAP.replace("a = 1;", "a = 1 [(undeclared) = true];");
-    registry
-        .send("POST /subjects/a/versions", &protobuf(&file))
-        .unwrap();
-
-    assert_eq!(register_variant(&mut registry, 1), Err(42205));
-    assert_eq!(registry.call("GET /subjects/a/versions"), Ok(json!([1])));
 }
 
 #[test]
@@ -224,16 +213,6 @@ fn go_keeps_the_first_form_of_its_file_and_reads_it_with_its_own_indexes() {
             }
         }
     }
-}
-
-#[test]
-fn the_descriptor_of_javascript_is_stored_in_its_own_order() {
-    let header = ("user-agent", "axios/1.7.3");
-    let body = descriptor(BETWEEN_MAPS);
-    let answer = answer_with(&Registry::default(), header, "/subjects/a/versions", &body);
-
-    let stored = model(answer["schema"].as_str().unwrap());
-    assert!(stored.has_indexes_of(&model(BETWEEN_MAPS)), "{answer}");
 }
 
 #[test]
@@ -302,33 +281,6 @@ fn the_file_itself_replaces_a_serializers_form_only_of_the_latest_version() {
 }
 
 #[test]
-fn the_variant_of_a_deleted_version_is_compared_until_it_is_deleted_too() {
-    const REGISTER: &str = "POST /subjects/a/versions";
-
-    for level in ["BACKWARD", "FULL_TRANSITIVE"] {
-        let mut registry = Registry::default();
-        registry
-            .send("PUT /config", &json!({"compatibility": level}))
-            .unwrap();
-        registry.send(REGISTER, &protobuf(WITH_MAP)).unwrap();
-        registry.send(REGISTER, &descriptor(WITH_MAP)).unwrap();
-
-        let other = protobuf("syntax = 'proto3'; message Other {}");
-        assert_eq!(registry.send(REGISTER, &other), Err(409));
-        assert_eq!(
-            registry.call("GET /dohle/status").unwrap()["variants"],
-            json!([{"subject": "a", "version": 2, "id": 2}])
-        );
-
-        registry.call("DELETE /subjects/a/versions/1").unwrap();
-        assert_eq!(registry.send(REGISTER, &other), Err(409));
-
-        registry.call("DELETE /subjects/a/versions/2").unwrap();
-        assert_eq!(version_of(&mut registry, REGISTER, &other), Some(3));
-    }
-}
-
-#[test]
 fn javascript_sends_the_entries_of_maps_and_does_not_count_them() {
     let registry = taken_over_with(WITH_ENTRY);
 
@@ -360,7 +312,7 @@ fn javascript_does_not_find_a_version_of_ours_that_counts_the_entries() {
         "/subjects/a",
         &descriptor(WITH_MAP),
     );
-    assert!(decide(&registry.state, None, &request).is_err());
+    assert!(decide(&registry.state, &registry.site, &request).is_err());
 }
 
 #[test]
@@ -722,38 +674,6 @@ fn only_an_importer_of_a_former_registry_ignores_the_custom_options_of_its_impor
     }
 }
 
-#[test]
-fn a_variant_is_compared_in_the_place_of_its_original() {
-    const REGISTER: &str = "POST /subjects/a/versions";
-    const STRING: &str = "string b = 2;";
-    let with = |field: &str| WITH_MAP.replace("a = 1;", &format!("a = 1; {field}"));
-
-    for (originals, variants, deleted, expected) in [
-        (["", STRING], &[STRING][..], &[2][..], Err(409)),
-        (["", STRING], &[STRING, ""], &[1, 2], Err(409)),
-        // The latest version has dropped the field.
-        ([STRING, ""], &[STRING], &[], Ok(())),
-        ([STRING, ""], &[STRING], &[1], Ok(())),
-    ] {
-        let mut registry = Registry::default();
-        for field in originals {
-            registry.send(REGISTER, &protobuf(&with(field))).unwrap();
-        }
-
-        for field in variants {
-            registry.send(REGISTER, &descriptor(&with(field))).unwrap();
-        }
-
-        for version in deleted {
-            let line = format!("DELETE /subjects/a/versions/{version}");
-            registry.call(&line).unwrap();
-        }
-
-        let answer = registry.send(REGISTER, &protobuf(&with("int64 b = 2;")));
-        assert_eq!(answer.map(drop), expected, "{originals:?} {deleted:?}");
-    }
-}
-
 fn with_options(options: &str) -> String {
     format!(
         "syntax = 'proto3'; import 'google/protobuf/descriptor.proto';
@@ -877,6 +797,9 @@ fn each_parameter_is_served_or_refused_by_name() {
     for (line, name) in [
         ("DELETE /mode/:.team:?recursive=true", "recursive"),
         ("POST /subjects/a/versions?force=true", "force"),
+        ("POST /subjects/a/versions?onlyVariant=true", "onlyVariant"),
+        ("DELETE /contexts/.team", "deleting a context"),
+        ("GET /subjects/a/provenance", "provenance"),
         ("GET /schemas?aliases=true", "aliases"),
         ("GET /schemas?ruleType=CEL", "ruleType"),
         ("GET /schemas/ids/1?findTags=PII", "findTags"),

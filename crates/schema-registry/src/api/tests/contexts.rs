@@ -231,3 +231,25 @@ fn settings_of_the_global_context_hold_in_all_contexts() {
         .unwrap();
     assert_eq!(registry.register("c", &record(&[])), Err(42205));
 }
+
+#[test]
+fn new_version_gets_no_id_that_means_another_schema_in_another_context() {
+    let mut registry = Registry::default();
+    assert_eq!(registry.register("a", "\"int\""), Ok((1, 1)));
+    assert_eq!(registry.register(":.team:a", "\"long\""), Ok((2, 1)));
+    assert_eq!(registry.register("b", "\"float\""), Ok((3, 1)));
+
+    let imported = json!({"schema": "\"string\"", "id": 1});
+    let mode = json!({"mode": "IMPORT"});
+    registry.send("PUT /mode/:.team:c", &mode).unwrap();
+    registry
+        .send("POST /subjects/:.team:c/versions", &imported)
+        .unwrap();
+
+    assert_eq!(
+        registry.call("GET /dohle/status").unwrap()["colliding_ids"],
+        json!([{"id": 1, "contexts": [".", ".team"]}])
+    );
+    assert_eq!(registry.register("a", "\"int\""), Ok((1, 1)));
+    assert_eq!(registry.register("c", "\"int\""), Ok((4, 1)));
+}

@@ -142,3 +142,40 @@ fn id_that_the_subject_has_only_in_another_context_needs_the_latest_state() {
         Freshness::Any
     );
 }
+
+#[test]
+fn no_id_of_a_lost_end_is_given_out_again() {
+    const NOW_MS: i64 = 1_800_000_000_000;
+
+    // Each loss takes all but the first schema: elections, a rebuild, a mirror and a restore.
+    let sites = [
+        ("a", 0),
+        ("a", 1),
+        ("a", 3),
+        ("a", 2_000_000),
+        ("b", 1),
+        ("c", 1),
+    ];
+    let mut given = std::collections::BTreeSet::new();
+
+    for (hours, (cluster_id, leader_epoch)) in (0..).zip(sites) {
+        let mut registry = Registry::default();
+        registry.site.cluster_id = Some("a".to_owned());
+        registry.register("first", "\"int\"").unwrap();
+
+        registry.site.cluster_id = Some(cluster_id.to_owned());
+        registry.site.leader_epoch = leader_epoch;
+        registry.site.now_ms = NOW_MS + hours * 3_600_000;
+
+        // A change without an id must not hide the loss.
+        let level = json!({"compatibility": "NONE"});
+        registry.send("PUT /config", &level).unwrap();
+
+        let next_id = registry.call("GET /dohle/status").unwrap()["next_id"].as_i64();
+        for (id, name) in (next_id.unwrap()..).zip(["a", "b", "c"]) {
+            let schema = super::record(&[name]);
+            assert_eq!(registry.register(name, &schema), Ok((id, 1)));
+            assert!(given.insert(id), "{id} in {cluster_id} at {leader_epoch}");
+        }
+    }
+}
