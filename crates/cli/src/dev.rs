@@ -224,7 +224,7 @@ fn start_registry(overrides: &Settings, layout: &Layout) -> anyhow::Result<Optio
     };
 
     // A serializer may outlive any number of resets, and goes on writing the id that it has cached.
-    let settings = settings.keeping_all_ids();
+    let settings = settings.keeping_all_ids().warning_with(say);
     Ok(Some(Registry::start(settings, layout.internal_client())?))
 }
 

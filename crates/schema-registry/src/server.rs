@@ -98,6 +98,7 @@ impl Registry {
                 let service = Service::new(
                     settings.port,
                     settings.allows_ambiguous_indexes,
+                    settings.warn,
                     topic,
                     Access::new(properties, cluster, has_logins, anonymous),
                 );

@@ -38,6 +38,7 @@ const RECORD_AGAIN: Duration = Duration::from_secs(2);
 pub(crate) struct Service {
     port: Port,
     allows_ambiguous_indexes: bool,
+    warn: fn(&str),
     pub(crate) topic: Topic,
     access: Rc<Access>,
     bodies: Bodies,
@@ -49,12 +50,14 @@ impl Service {
     pub(crate) fn new(
         port: Port,
         allows_ambiguous_indexes: bool,
+        warn: fn(&str),
         topic: Topic,
         access: Access,
     ) -> Self {
         Self {
             port,
             allows_ambiguous_indexes,
+            warn,
             topic,
             access: Rc::new(access),
             bodies: Bodies::new(),
@@ -181,11 +184,9 @@ impl Service {
         tracing::info!(user, %peer, %method, path, "the schema registry makes a change");
 
         if let Some(problem) = change.warning {
-            tracing::warn!(
-                path,
-                problem,
-                "the schema registry takes a file that `dohle server` refuses by default"
-            );
+            (self.warn)(&format!(
+                "the schema registry takes a file at {path} that `dohle server` refuses by default. {problem}"
+            ));
         }
 
         let answer = self.change(request, caller, change.right).await;

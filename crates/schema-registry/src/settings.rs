@@ -40,6 +40,8 @@ pub struct Settings {
     pub(crate) former_states_max: usize,
     /// `registry.protobuf.allow.ambiguous.indexes`
     pub(crate) allows_ambiguous_indexes: bool,
+    /// Shows the warning about a file that only this setting lets in.
+    pub(crate) warn: fn(&str),
     /// What callers without credentials may do. `None` leaves it to the way in which the registry connects.
     pub(crate) anonymous: Option<Anonymous>,
 }
@@ -98,6 +100,7 @@ impl Settings {
         Ok(Self {
             port,
             allows_ambiguous_indexes,
+            warn: |text| tracing::warn!("{text}"),
             client_tls: own_client_tls(&text),
             topic,
             replication_factor,
@@ -113,6 +116,12 @@ impl Settings {
             former_states_max: usize::MAX,
             ..self
         }
+    }
+
+    /// Shows the warnings about ambiguous files with `warn`, for a process that has no log.
+    #[must_use]
+    pub fn warning_with(self, warn: fn(&str)) -> Self {
+        Self { warn, ..self }
     }
 
     /// Lets a free port replace a busy default one.

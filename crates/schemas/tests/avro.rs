@@ -79,6 +79,25 @@ fn a_change_of_values_is_incompatible_although_avro_resolves_it() {
     }
 }
 
+#[test]
+fn a_union_reads_its_own_values_in_any_order_of_its_branches() {
+    let branches = [
+        "'int'",
+        "{'type':'long','logicalType':'timestamp-millis'}",
+        "'float'",
+        "'double'",
+        "'string'",
+        "{'type':'bytes','logicalType':'decimal','precision':4,'scale':2}",
+    ];
+
+    for first in branches {
+        for second in branches.into_iter().filter(|it| *it != first) {
+            let union = new(&format!("[{first},{second}]"), &[]);
+            assert_eq!(compare(&union, &union).unwrap(), [], "{first} {second}");
+        }
+    }
+}
+
 /// The kinds and the paths of what Java finds, too.
 fn faults(reader: &str, writer: &str) -> Vec<String> {
     let found = compare(&new(reader, &[]), &new(writer, &[])).expect("the schemas are small");

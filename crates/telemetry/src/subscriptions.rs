@@ -273,10 +273,10 @@ mod tests {
 
     #[test]
     fn pattern_that_only_java_understands_is_named() {
-        let error = subscription(&[("match", r"client_id=\p{javaLowerCase}")]).unwrap_err();
+        let error = subscription(&[("match", r"client_id=\X")]).unwrap_err();
         assert_eq!(
             error.to_string(),
-            r"the pattern client_id=\p{javaLowerCase} is not supported"
+            r"the pattern client_id=\X is not supported"
         );
     }
 }

@@ -17,16 +17,17 @@ use dohle_integration_tests::waiting::{PATIENCE, wait_for};
 use libtest_mimic::{Completion, Trial};
 use rdkafka::ClientConfig;
 use rustix::process::Signal;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::schema_registry::api::Api;
 use crate::stage::trial_with_brokers;
 
 /// A test, which gets an empty folder, which is the `TMPDIR` of its commands.
 type Test = fn(&Path) -> Result<()>;
 
 pub(crate) fn trials() -> Vec<Trial> {
-    let tests: [(&str, Test); 7] = [
+    let tests: [(&str, Test); 8] = [
         (
             "topics_are_ready_and_variables_are_ignored",
             topics_are_ready_and_variables_are_ignored,
@@ -39,6 +40,10 @@ pub(crate) fn trials() -> Vec<Trial> {
         ("nothing_outlives_a_kill", nothing_outlives_a_kill),
         ("named_folder_is_kept", named_folder_is_kept),
         ("mistakes_are_named", mistakes_are_named),
+        (
+            "ambiguous_schema_gets_a_warning",
+            ambiguous_schema_gets_a_warning,
+        ),
         (
             "fallbacks_for_other_systems_serve_records",
             fallbacks_for_other_systems_serve_records,
@@ -443,4 +448,19 @@ fn fallbacks_for_other_systems_serve_records(folder: &Path) -> Result<()> {
         PATIENCE,
         || is_empty(folder).then_some(()),
     )
+}
+
+fn ambiguous_schema_gets_a_warning(folder: &Path) -> Result<()> {
+    let dev = Dev::start(folder, "")?;
+    let registry = Api {
+        url: dev.text("schema_registry_url")?.to_owned(),
+    };
+
+    let text = "syntax = 'proto3'; message M { map<bool, bool> tags = 1; message Paid {} }";
+    let body = json!({"schemaType": "PROTOBUF", "schema": text});
+    ensure!(registry.ask("POST /subjects/a/versions", &body)?.body["id"] == 1);
+
+    let errors = dev.stop()?.errors.join("\n");
+    ensure!(errors.contains("nested after the map tags"), "{errors}");
+    Ok(())
 }

@@ -186,13 +186,13 @@ fn lag_is_reported_for_the_groups_and_topics_that_the_client_may_describe() {
             [
                 "hidden open=0",
                 "readers hidden=6 open=6",
-                "waiting hidden=-1",
+                "waiting hidden=0",
                 "workers open=3"
             ]
         );
         assert_eq!(
             lags(&mut client, None, Some(&[HIDDEN])).await,
-            ["readers hidden=6", "waiting hidden=-1"]
+            ["readers hidden=6", "waiting hidden=0"]
         );
 
         hide(&mut client).await;

@@ -110,9 +110,8 @@ impl Segment {
         scan.walk.read_next(LOOKUP_BYTES);
         scan.skip_to(bytes.start, offset);
 
-        // Only its predecessor confirms a batch that begins at another offset than the reader expects.
-        let first = scan.walk.header()?;
-        if first.is_some_and(|first| first.base_offset != offset.0) {
+        // A reader may begin within a batch, so its offset alone confirms none. The predecessor may be large.
+        if !scan.fits_between(offset)? {
             scan = self.scan_of_before(Arc::clone(file), offset)?;
             scan.pass_to(bytes.start, offset)?;
         }
@@ -277,6 +276,21 @@ impl SegmentScan {
         }
 
         Ok(())
+    }
+
+    /// Whether the current batch begins at `offset`, and ends where the next batch or the segment's end expects it.
+    fn fits_between(&mut self, offset: Offset) -> io::Result<bool> {
+        let position = self.position();
+        let Some(header) = self.walk.header()?.filter(|it| it.base_offset == offset.0) else {
+            return Ok(false);
+        };
+
+        self.walk.seek(position + header.size_bytes() as u64);
+        let next = self.walk.header()?;
+        self.walk.seek(position);
+
+        let next_offset = next.map_or(self.end_offset.0, |next| next.base_offset);
+        Ok(header.last_offset() + 1 == next_offset)
     }
 
     /// Moves past the batches that end before the position `end`, and stops at damage.

@@ -330,9 +330,11 @@ mod tests {
 
     #[test]
     fn no_flipped_bit_is_read_or_hidden_by_a_truncation() {
-        let path = Path::new("/index");
+        let path = Path::new("/p/index");
         for position in (0..300 * ENTRY_BYTES).step_by(101) {
             let disk = SimulatedDisk::new(1);
+            disk.create_directories(Path::new("/p")).unwrap();
+
             let mut index = TransactionIndex::default();
             (0..300).for_each(|n| index.add(transaction(n * 2, n * 2 + 1, n * 2 + 2)));
             index.write(&*disk, path).unwrap();

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use clap::{Args, Command, FromArgMatches};
 use dohle_bucket::simulated::{Faults, SimulatedBucket};
+use dohle_config::TopicConfig;
 use dohle_group_coordinator::{SavedOffset, SavedOffsets};
 use dohle_log::LogDirectory;
 use dohle_metadata::Image;
@@ -19,6 +20,7 @@ use dohle_protocol::records::metadata::{
     ConfigRecord, FeatureLevelRecord, MetadataRecord, PartitionRecord, TopicRecord,
 };
 use dohle_quorum::StoppedNode;
+use dohle_seams::Disk;
 use dohle_seams::simulated::{SimulatedDisk, world};
 use dohle_share_coordinator::{SharePartitionKey, restored_record};
 use dohle_tiering::backup::{Backup, BackupWriter, Subject, encode_metadata};

@@ -247,8 +247,9 @@ impl Candidate {
         Some(format!(
             "The schema is ambiguous: the message {message} is nested after the map {map}, so clients disagree on \
              its index, and can decode its records as another message. Move the nested messages before the maps, and \
-             register the file's own text first, because the clients for Go and Java print all fields first. If \
-             records are only outer messages, set registry.protobuf.allow.ambiguous.indexes=true."
+             stop all producers that have the former file. Then register the file's own text, because the clients for \
+             Go and Java print all fields first. If records are only outer messages, set \
+             registry.protobuf.allow.ambiguous.indexes=true."
         ))
     }
 

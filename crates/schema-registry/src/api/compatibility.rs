@@ -163,6 +163,8 @@ fn compare(
         }
     };
 
+    let latest = || parse_stored(state, state.latest(entry.subject)?).ok();
+
     let mut problems = Vec::new();
     let mut report = |roles: String, found: Vec<Incompatibility>| {
         let intro = format!("With {}, {roles}:", level.name);
@@ -180,18 +182,42 @@ fn compare(
         let roles = format!(
             "the new schema (the reader) cannot read the data of version {number} (the writer)"
         );
-        report(roles, new.incompatibilities(&old, effort)?);
+        let found = own_findings(new, latest, |it| it.incompatibilities(&old, effort))?;
+        report(roles, found);
     }
 
     if level.is_forward {
         let roles = format!(
             "version {number} (the reader) cannot read the data of the new schema (the writer)"
         );
-        report(roles, old.incompatibilities(new, effort)?);
+        let found = own_findings(new, latest, |it| old.incompatibilities(it, effort))?;
+        report(roles, found);
     }
 
     problems.truncate(INCOMPATIBILITIES_MAX);
     Ok(problems)
+}
+
+/// What a comparison with an earlier version finds in `new`, without the changes of values that the latest version has
+/// made already. These were accepted, and would otherwise forbid every further version.
+fn own_findings(
+    new: &Schema,
+    latest: impl FnOnce() -> Option<Schema>,
+    mut find: impl FnMut(&Schema) -> Result<Vec<Incompatibility>, TooComplex>,
+) -> Result<Vec<Incompatibility>, TooComplex> {
+    let is_of_value = |it: &Incompatibility| it.kind == Incompatibility::VALUE_CHANGED;
+    let mut found = find(new)?;
+
+    // A full list may hide other findings.
+    if found.iter().any(is_of_value)
+        && found.len() < INCOMPATIBILITIES_MAX
+        && let Some(latest) = latest()
+    {
+        let accepted = find(&latest)?;
+        found.retain(|it| !is_of_value(it) || !accepted.contains(it));
+    }
+
+    Ok(found)
 }
 
 fn too_much(reason: &str) -> ApiError {

@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 
 use super::reading::collides;
 use super::{ApiRequest, Decided, Decision, Right};
-use crate::content::{Content, StoredSchema};
+use crate::content::Content;
 use crate::continuity::Site;
 use crate::error::Code;
-use crate::records::Key;
+use crate::records::{Indexes, Key};
 use crate::state::{State, Version};
 use crate::subject::Subject;
 
@@ -24,7 +24,7 @@ pub(super) fn status(state: &State, site: &Site) -> Value {
         "needs_next_id": state.has_forgotten_ids(),
         "ambiguous_ids": Vec::from_iter(state.ambiguous_ids().iter().map(|(context, id)| json!({"context": context, "id": id}))),
         "colliding_ids": colliding_ids(state),
-        "ambiguous_indexes": versions_with(state, |version| has_ambiguous_index(&version.schema)),
+        "ambiguous_indexes": versions_with(state, has_ambiguous_index),
         "variants": versions_with(state, |version| version.is_variant && !version.is_deleted),
     })
 }
@@ -55,8 +55,13 @@ fn versions_with(state: &State, has_property: impl Fn(&Version) -> bool) -> Valu
         .collect()
 }
 
-/// Whether clients disagree on the index of a message.
-fn has_ambiguous_index(schema: &StoredSchema) -> bool {
+/// Whether clients disagree on the index of a message, in the stored text or in the file that it was made of.
+fn has_ambiguous_index(version: &Version) -> bool {
+    if version.indexes == Some(Indexes::Moved) {
+        return true;
+    }
+
+    let schema = &version.schema;
     let Content {
         type_name, text, ..
     } = &schema.content;

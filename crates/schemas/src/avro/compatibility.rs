@@ -231,6 +231,8 @@ impl<'a> Comparison<'a> {
             }
         }
 
+        // A reader takes the writer's own type before one that it could be promoted to.
+        candidates.sort_by_key(|branch| reader.definition(*branch).name != writer.name);
         Ok(candidates)
     }
 

@@ -12,7 +12,7 @@ use crate::limits::INCOMPATIBILITIES_MAX;
 use crate::{Effort, Incompatibility, TooComplex};
 
 const NEW_NUMBER: &str =
-    "Keep the field as it was, or reserve its number and add a field with a new one.";
+    "Keep the field as it was, or reserve its number and add a field with a new name and number.";
 
 const KEEP_NUMBERS: &str = "Keep the numbers of the existing names.";
 const KEEP_TYPE: &str = "Keep the type, and add a field with a new number. If no value is affected, set the \
@@ -189,17 +189,18 @@ impl Comparison<'_> {
 
             let path = joined(name, &field.name);
 
+            let namesake = writer.field_named(&field.name);
+            if let Some(written) = namesake.filter(|it| it.number != field.number) {
+                let problem = format!(
+                    "The field has the number {} in the reader, and {} in the writer.",
+                    field.number, written.number
+                );
+                self.report(Incompatibility::VALUE_CHANGED, &path, problem, KEEP_NUMBERS);
+            }
+
             if let Some(written) = writer.field(field.number) {
                 self.fields(&path, field, written);
                 self.enums(&path, field, written)?;
-
-                if field.name != written.name && writer.field_named(&field.name).is_some() {
-                    let problem = format!(
-                        "The reader's {} gets what the writer has in {}, whose number it has taken.",
-                        field.name, written.name
-                    );
-                    self.report(Incompatibility::VALUE_CHANGED, &path, problem, KEEP_NUMBERS);
-                }
             } else if field.is_required {
                 let problem = format!(
                     "The reader requires the field {}, and the writer lacks it.",

@@ -236,6 +236,7 @@ fn a_change_of_values_is_incompatible_although_confluent_accepts_it() {
         ("repeated string a = 1;", "string a = 1;", true),
         ("string a = 1;", "repeated string a = 1;", false),
         ("bool a = 1; bool b = 2;", "bool b = 1; bool a = 2;", true),
+        ("bool a = 1;", "bool b = 1; bool a = 2;", true),
         ("bool a = 1;", "bool renamed = 1;", false),
         (
             &with_enum("P = 0; Q = 1;"),

@@ -69,7 +69,7 @@ async fn a_new_topic_takes_one_epoch_to_be_initialized_and_another_to_be_assigne
         [first.next(&service).await, first.next(&service).await],
         [(4, 2); 2]
     );
-    assert_eq!(service.persister.of(JOBS), [(3, -1); 2]);
+    assert_eq!(service.persister.of(JOBS), [(3, 0); 2]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -164,7 +164,7 @@ async fn a_deleted_topic_takes_one_epoch_and_its_successor_starts_afresh() {
         [first.next(&service).await, first.next(&service).await],
         [(4, 0), (5, 1)]
     );
-    assert_eq!(service.persister.of(MAILS), [(4, -1)]);
+    assert_eq!(service.persister.of(MAILS), [(4, 0)]);
 }
 
 #[tokio::test(start_paused = true)]

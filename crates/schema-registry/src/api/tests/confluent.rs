@@ -784,7 +784,7 @@ fn each_parameter_is_served_or_refused_by_name() {
         ("GET /subjects/a/versions/1/referencedby", json!([])),
         (
             "GET /subjects/a/versions/1/referencedby?deleted=true",
-            json!([2]),
+            json!([3]),
         ),
         (
             "GET /subjects/a/versions?deletedAsNegative=False",
@@ -879,4 +879,25 @@ fn a_wide_table_has_200_versions_under_full_transitive() {
             "{kind}"
         );
     }
+}
+
+#[test]
+fn an_accepted_change_of_values_forbids_no_later_version() {
+    let mut registry = Registry::default();
+    let mut register = |level: &str, fields: &str| {
+        let level = json!({ "compatibility": level });
+        registry.send("PUT /config", &level).unwrap();
+
+        let body = protobuf(&format!("syntax = 'proto3'; message M {{ {fields} }}"));
+        registry.send("POST /subjects/a/versions", &body).map(drop)
+    };
+
+    register("NONE", "int32 a = 1; int32 b = 2;").unwrap();
+    register("NONE", "int64 a = 1; int32 b = 2;").unwrap();
+
+    let added = register("FULL_TRANSITIVE", "int64 a = 1; int32 b = 2; bool c = 3;");
+    assert_eq!(added, Ok(()));
+
+    let widened = register("FULL_TRANSITIVE", "int64 a = 1; int64 b = 2; bool c = 3;");
+    assert_eq!(widened, Err(409));
 }

@@ -10,20 +10,29 @@ fn price() -> Value {
     json!({"schema": PRICE, "references": [{"name": "Money", "subject": "money", "version": 1}]})
 }
 
-/// Registers a `money` of this size in the context, and a schema with it under the subject. Returns the GUID of that.
+/// Imports a schema, because a registration never takes the id of another context.
+fn import(registry: &mut Registry, subject: &str, id: i32, mut body: Value) -> Value {
+    let mode = format!("PUT /mode/{subject}");
+    registry.send(&mode, &json!({"mode": "IMPORT"})).unwrap();
+
+    body["id"] = json!(id);
+    let answer = registry.send(&format!("POST /subjects/{subject}/versions"), &body);
+
+    registry.call(&format!("DELETE /mode/{subject}")).unwrap();
+    answer.unwrap()
+}
+
+/// Stores a `money` of this size in the context as id 1, and a schema with it as id 2. Returns the GUID of that.
 fn register_price(registry: &mut Registry, context: &str, subject: &str, size: u32) -> String {
     let money = json!({"type": "fixed", "name": "Money", "size": size}).to_string();
-    registry
-        .register(&format!(":{context}:money"), &money)
-        .unwrap();
+    import(
+        registry,
+        &format!(":{context}:money"),
+        1,
+        json!({"schema": money}),
+    );
 
-    let answer = registry
-        .send(
-            &format!("POST /subjects/:{context}:{subject}/versions"),
-            &price(),
-        )
-        .unwrap();
-
+    let answer = import(registry, &format!(":{context}:{subject}"), 2, price());
     answer["guid"].as_str().unwrap().to_owned()
 }
 
@@ -145,7 +154,12 @@ fn request_without_a_context_is_refused_if_the_contexts_that_fit_it_differ() {
 fn id_is_taken_from_the_context_to_which_an_alias_leads() {
     let mut registry = Registry::default();
     registry.register("other", "\"int\"").unwrap();
-    registry.register(":.a:orders", "\"string\"").unwrap();
+    import(
+        &mut registry,
+        ":.a:orders",
+        1,
+        json!({"schema": "\"string\""}),
+    );
 
     let key = r#"{"keytype":"CONFIG","subject":"copy-value","magic":0}"#;
     registry.append_foreign(key, Some(json!({"alias": ":.a:orders"})));

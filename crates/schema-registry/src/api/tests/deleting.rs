@@ -132,7 +132,7 @@ fn topic_that_has_lost_records_gives_out_no_id_until_an_operator_chooses() {
         .send("PUT /dohle/next-id", &json!({"id": 1000}))
         .unwrap();
     assert_eq!(registry.register("a", "\"int\""), Ok((1000, 1)));
-    assert_eq!(registry.register(":.staging:a", "\"int\""), Ok((1000, 1)));
+    assert_eq!(registry.register(":.staging:a", "\"int\""), Ok((1001, 1)));
 }
 
 #[test]

@@ -76,8 +76,14 @@ fn go_gets_a_version_whose_messages_were_moved_only_once_the_file_is_mended() {
         Err(42201)
     );
 
+    let listed = |registry: &mut Registry| {
+        registry.call("GET /dohle/status").unwrap()["ambiguous_indexes"] != json!([])
+    };
+    assert!(listed(&mut registry));
+
     registry.send(REGISTER, &protobuf(MAP_LAST)).unwrap();
     registry.compact();
+    assert!(!listed(&mut registry));
 
     let answer = registry.send_as(GO, REGISTER, &protobuf(WITH_MAP));
     assert_eq!(answer.unwrap()["version"], 1);

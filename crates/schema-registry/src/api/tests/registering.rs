@@ -14,7 +14,7 @@ fn equal_schemas_share_an_id_within_a_context() {
     assert_eq!(registry.register("b", &record(&["x"])), Ok((2, 1)));
     assert_eq!(
         registry.register(":.staging:c", &record(&["x"])),
-        Ok((1, 1))
+        Ok((3, 1))
     );
     assert_eq!(
         registry.call("GET /schemas/ids/2/subjects"),
