@@ -80,9 +80,7 @@ impl PartitionLog {
     ) -> Vec<AppendResult> {
         let mut results: Vec<Option<AppendResult>> = vec![None; batches.len()];
 
-        if !self.has_unflushed_records {
-            self.unflushed_since_ms = now_ms;
-        }
+        self.note_append(now_ms);
 
         let mut write = GatheredWrite::new(self);
         for (index, batch) in batches.iter().enumerate() {

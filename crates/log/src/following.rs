@@ -74,9 +74,7 @@ impl PartitionLog {
         let records = &*sequence_repair::repair_fetched(&self.topic_partition, records);
         self.verifications.forget();
 
-        if !self.has_unflushed_records {
-            self.unflushed_since_ms = now_ms;
-        }
+        self.note_append(now_ms);
 
         let mut region = Region::default();
         let offsets = self.reader.log_end_offset()..Offset(i64::MAX);

@@ -34,6 +34,7 @@
 //! records are committed, is decided in `dohle-replication`.
 
 mod append;
+mod append_times;
 mod checkpoint;
 mod compaction;
 mod damage;

@@ -11,6 +11,7 @@ use dohle_protocol::record_batch::BatchHeader;
 use dohle_protocol::transactions::TransactionCheck;
 use dohle_seams::OpenMode;
 
+use crate::append_times::AppendTimes;
 use crate::directory::partition_metadata;
 use crate::error::LogError;
 use crate::flush::{FlushResult, FlushWork, files_of_sealed, lost};
@@ -62,8 +63,7 @@ pub struct PartitionLog {
     pub(crate) account: Option<Box<ProducerAccount>>,
     /// Whether there are records that no flush and no tail for the journal has included.
     pub(crate) has_unflushed_records: bool,
-    /// When the oldest unflushed record was appended.
-    pub(crate) unflushed_since_ms: i64,
+    pub(crate) append_times: Box<AppendTimes>,
     /// Whether files were created, renamed or removed since the last sync of the folder.
     pub(crate) names_changed: bool,
     /// The offset of the newest producer snapshot if it is known to be valid, otherwise [`NO_SNAPSHOT`].
@@ -145,7 +145,7 @@ impl PartitionLog {
             verifications: VerificationStates::default(),
             account,
             has_unflushed_records: false,
-            unflushed_since_ms: options.now_ms,
+            append_times: Box::new(AppendTimes::new(options.now_ms)),
             names_changed: loaded.names_changed,
             snapshot_offset: if loaded.is_intact {
                 log_end_offset
@@ -471,7 +471,7 @@ impl PartitionLog {
     pub fn needs_flush(&self, now_ms: i64) -> bool {
         // Records that are on their way to the disk count, too.
         let at_risk = self.reader.log_end_offset().0 - self.reader.durable_end().0;
-        let age_ms = now_ms.saturating_sub(self.unflushed_since_ms);
+        let age_ms = now_ms.saturating_sub(self.append_times.unflushed_since_ms);
 
         self.has_unflushed_records
             && (at_risk >= self.config.flush_messages || age_ms >= self.config.flush_ms)

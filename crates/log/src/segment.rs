@@ -544,6 +544,16 @@ impl Segment {
         self.size_bytes.store(size_bytes, Ordering::Release);
     }
 
+    /// Notices if the last page has left the memory. An append would load it, and no reader would miss it.
+    pub(crate) fn probe_last_page(self: &Arc<Self>) {
+        if let Some(last) = self.size_bytes().checked_sub(1)
+            && self.appended_bytes.reach_back_to(last)
+            && let Ok(file) = self.file_for_appends()
+        {
+            file.is_in_memory(last, 1);
+        }
+    }
+
     /// Like [`Self::publish`], for batches that were verified in memory and have just been written.
     pub(crate) fn publish_appended(&self, size_bytes: u64) {
         self.appended_bytes.add(self.size_bytes());

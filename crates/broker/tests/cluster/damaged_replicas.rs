@@ -112,8 +112,8 @@ fn consumer_gets_no_damaged_batch_and_its_fetch_starts_the_repair() {
             site.wound_at(2, EVENTS, offset, wound);
             site.write(EVENTS, &["k"]).await;
 
-            let fetched = site.fetch(2, -1, EVENTS, offset, false).await;
-            assert!(fetched.is_err(), "{wound:?}: {fetched:?}");
+            let fetched = site.fetch(2, -1, EVENTS, offset, false).await.unwrap();
+            assert_ne!(fetched.error_code, 0, "{wound:?}: {fetched:?}");
 
             wait_for(async || leader(site).await, |leader| *leader != 2).await;
             assert_whole(site, &[&VALUES[..], &["k"]].concat()).await;

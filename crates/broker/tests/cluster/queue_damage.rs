@@ -110,12 +110,12 @@ fn rejection_of_an_intact_job_finishes_it() {
 fn rejection_is_refused_although_the_batch_has_been_repaired_since_its_delivery() {
     simulate_one(1, ONE, async |site| {
         fill(site).await;
-        site.wound_at(1, JOBS, 2, FLIP);
 
         let mut session = new_session(site).await;
-        assert_ne!(fetch(site, &mut session).await.unwrap(), VALUES);
+        assert_eq!(fetch(site, &mut session).await.unwrap(), VALUES);
 
         // The second flip stands for a repair in which the leader stays.
+        site.wound_at(1, JOBS, 2, FLIP);
         site.check_now(1, ARCHIVE).await;
         site.wound_at(1, JOBS, 2, FLIP);
         site.check_now(1, ARCHIVE).await;
@@ -131,10 +131,11 @@ fn rejection_is_refused_although_the_batch_has_been_repaired_since_its_delivery(
 fn jobs_that_no_replica_has_wait_until_their_loss_is_accepted() {
     simulate_one(1, ONE, async |site| {
         let workers = fill(site).await;
-        site.wound_at(1, JOBS, 2, FLIP);
 
         let mut session = new_session(site).await;
         fetch(site, &mut session).await.unwrap();
+
+        site.wound_at(1, JOBS, 2, FLIP);
         let answer = acknowledge(site, &mut session, &rejecting_the_third(8)).await;
         assert_eq!(answer, Err(ErrorCode::KafkaStorageError));
 

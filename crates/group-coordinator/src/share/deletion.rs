@@ -120,7 +120,8 @@ impl ShareGroupManager {
         for group in groups.iter().filter_map(ShareGroup::of) {
             if ids().any(|id| group.state_partitions.has_topic(id)) {
                 let mut draft = self.sessions.draft(groups, context, &group.id);
-                draft.update_state_partitions(|state| ids().for_each(|id| state.remove(id)));
+                draft
+                    .update_state_partitions(|state| ids().for_each(|id| state.forget_deleted(id)));
                 draft.submit(context.effects);
             }
         }

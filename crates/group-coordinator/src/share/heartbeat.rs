@@ -209,16 +209,9 @@ impl ShareGroupManager {
         }
 
         // Subscribed partitions without state have to be initialized before they can be assigned.
-        let awaited = self.awaited_topics.remove(&draft.group.id);
+        draft.await_missing_topics(context.cluster);
         let names = draft.group.subscribed_topics().names();
-        let offsets =
-            (draft.group).uninitialized_partitions(names, awaited.as_ref(), context.cluster);
-
-        let awaited = draft.group.still_awaited(awaited.as_ref(), context.cluster);
-        if !awaited.is_empty() {
-            self.awaited_topics
-                .insert(Arc::clone(&draft.group.id), awaited);
-        }
+        let offsets = draft.group.uninitialized_partitions(names, context.cluster);
 
         let is_settled = offsets.is_empty() && !draft.group.needs_target();
 

@@ -1,6 +1,5 @@
 //! The decisions that give share partitions their state: for a subscription, and for AlterShareGroupOffsets.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +11,7 @@ use super::group::{ShareDraft, ShareGroup};
 use super::manager::ShareGroupManager;
 use super::records::ShareRecord;
 use super::state_lock::{Attempt, StateLock};
+use super::state_partitions::AWAITED_MAX;
 use crate::cluster_view::ClusterView;
 use crate::context::Context;
 use crate::error::GroupError;
@@ -83,8 +83,7 @@ impl ShareGroupManager {
             .ok()?;
 
         let names = topics.iter().map(String::as_str);
-        let awaited = self.awaited_topics.get(group_id);
-        let offsets = (draft.group).uninitialized_partitions(names, awaited, context.cluster);
+        let offsets = draft.group.uninitialized_partitions(names, context.cluster);
         if offsets.is_empty()
             || !draft
                 .group
@@ -182,43 +181,25 @@ impl ShareGroupManager {
 }
 
 impl ShareGroup {
-    /// The subscribed topics that do not exist, or are among `awaited` and have no state yet.
-    pub(super) fn still_awaited(
-        &self,
-        awaited: Option<&BTreeSet<String>>,
-        cluster: &dyn ClusterView,
-    ) -> BTreeSet<String> {
-        let is_awaited = |name: &&str| match cluster.topic(name) {
-            None => true,
-            Some(topic) if self.state_partitions.initialized.contains_key(&topic.id) => false,
-            Some(_) => awaited.is_some_and(|it| it.contains(*name)),
-        };
-
-        let names = self.subscribed_topics().names();
-        names.filter(is_awaited).map(str::to_owned).collect()
-    }
-
     /// The partitions of these topics that have no state yet. Those that were added to a topic which the group already
-    /// reads, or has `awaited`, start at 0, because the reset policy `latest` would skip their first records.
+    /// reads, or has awaited, start at 0, because the reset policy `latest` would skip their first records.
     pub(super) fn uninitialized_partitions<'a>(
         &self,
         names: impl Iterator<Item = &'a str>,
-        awaited: Option<&BTreeSet<String>>,
         cluster: &dyn ClusterView,
     ) -> Vec<StartOffset> {
         let mut offsets = Vec::new();
         for topic in names.filter_map(|name| cluster.topic(name)) {
-            let is_known = self.state_partitions.initialized.contains_key(&topic.id)
-                || awaited.is_some_and(|it| it.contains(topic.name.as_str()));
-            let offset = if is_known {
+            let missing = topic
+                .partitions()
+                .filter(|partition| !self.state_partitions.is_initialized(*partition));
+            let mut missing = missing.peekable();
+            let offset = if missing.peek().is_some() && self.state_partitions.has_awaited(&topic) {
                 0
             } else {
                 UNINITIALIZED_START_OFFSET
             };
 
-            let missing = topic
-                .partitions()
-                .filter(|partition| !self.state_partitions.is_initialized(*partition));
             offsets.extend(missing.map(|partition| StartOffset {
                 topic: topic.name.clone(),
                 partition,
@@ -244,6 +225,25 @@ impl ShareGroup {
 }
 
 impl ShareDraft<'_> {
+    /// Records the subscribed topics that do not exist.
+    pub(super) fn await_missing_topics(&mut self, cluster: &dyn ClusterView) {
+        let names = self.group.subscribed_topics().names();
+        let missing = names.filter(|name| cluster.topic(name).is_none());
+        let new: Vec<String> = missing
+            .take(AWAITED_MAX)
+            .filter(|name| !self.group.state_partitions.awaits(name))
+            .map(str::to_owned)
+            .collect();
+
+        if !new.is_empty() {
+            self.update_state_partitions(|state| {
+                for name in &new {
+                    state.start_awaiting(name);
+                }
+            });
+        }
+    }
+
     /// Records that partitions are initializing.
     pub(super) fn start_initialization(
         &mut self,

@@ -1,6 +1,6 @@
 //! The requests about share groups, and their state that is not in the log. A new coordinator starts without that.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dohle_coordinator_runtime::Responder;
@@ -70,8 +70,6 @@ pub(crate) struct ShareGroupManager {
     pub(super) locks: StateLocks,
     /// When the groups whose initialization has failed may try again.
     pub(super) retry_times: BTreeMap<Arc<str>, Instant>,
-    /// For each group, the topics that its members have asked for before they existed.
-    pub(super) awaited_topics: BTreeMap<Arc<str>, BTreeSet<String>>,
 }
 
 impl ShareGroupManager {
@@ -133,9 +131,6 @@ impl ShareGroupManager {
             }
             ShareRequest::DeleteState(group_id, responder) => {
                 let attempt = self.delete_state(groups, context, &group_id);
-                if matches!(attempt, Attempt::Started(Some(_))) {
-                    self.awaited_topics.remove(group_id.as_str());
-                }
 
                 // A deletion that is repeated writes no record, but the record of the first one may not be committed
                 // yet.

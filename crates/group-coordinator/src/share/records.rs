@@ -264,6 +264,7 @@ fn state_partitions_value(state: &StatePartitions) -> StatePartitionsValue {
         initializing_topics: stored(&state.initializing),
         initialized_topics: stored(&state.initialized),
         deleting_topics: deleting.collect(),
+        awaited_topics: state.awaited.clone(),
     }
 }
 
@@ -282,6 +283,7 @@ fn state_partitions_of(value: StatePartitionsValue) -> Arc<StatePartitions> {
     Arc::new(StatePartitions {
         initializing: topics(value.initializing_topics),
         initialized: topics(value.initialized_topics),
+        awaited: value.awaited_topics,
         deleting: value
             .deleting_topics
             .into_iter()

@@ -8,6 +8,9 @@ use dohle_model::TopicId;
 use crate::cluster_view::KnownTopic;
 use crate::modern::partitions::Partition;
 
+/// How many names of topics a group awaits at most. It forgets the oldest ones first.
+pub(crate) const AWAITED_MAX: usize = 1000;
+
 /// Some partitions of one topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TopicPartitions {
@@ -27,6 +30,8 @@ pub(crate) struct StatePartitions {
     pub(crate) initialized: Topics,
     /// The names of the topics whose partitions may still have state.
     pub(crate) deleting: BTreeMap<TopicId, String>,
+    /// The names that the group has subscribed to while no such topic existed, or whose topic was deleted.
+    pub(crate) awaited: Vec<String>,
 }
 
 fn contains(topics: &Topics, (topic, index): Partition) -> bool {
@@ -54,6 +59,28 @@ impl StatePartitions {
 
     pub(crate) fn is_initialized(&self, partition: Partition) -> bool {
         contains(&self.initialized, partition)
+    }
+
+    /// Whether the group has asked for a topic before its partitions without state were created.
+    pub(crate) fn has_awaited(&self, topic: &KnownTopic) -> bool {
+        let name = topic.name.as_str();
+
+        // The entry may be that of an earlier topic with this name.
+        self.initialized.values().any(|it| it.name == name) || self.awaits(name)
+    }
+
+    pub(crate) fn awaits(&self, name: &str) -> bool {
+        self.awaited.iter().any(|it| it == name)
+    }
+
+    pub(crate) fn start_awaiting(&mut self, name: &str) {
+        if !self.awaits(name) {
+            self.awaited.push(name.to_owned());
+        }
+
+        if self.awaited.len() > AWAITED_MAX {
+            self.awaited.remove(0);
+        }
     }
 
     /// Whether any topic is initializing or initialized.
@@ -91,6 +118,7 @@ impl StatePartitions {
 
         if topic.partitions.remove(&partition.1.0) {
             insert(&mut self.initialized, partition, &topic.name);
+            self.awaited.retain(|name| *name != topic.name);
         }
 
         if topic.partitions.is_empty() {
@@ -100,6 +128,7 @@ impl StatePartitions {
 
     pub(crate) fn start_deleting(&mut self, topic: &KnownTopic) {
         self.remove(topic.id);
+        self.awaited.retain(|name| name != topic.name.as_str());
         self.deleting.insert(topic.id, topic.name.to_string());
     }
 
@@ -110,17 +139,32 @@ impl StatePartitions {
         self.deleting.remove(&topic);
     }
 
-    /// An estimate of the memory of the three maps, in bytes.
+    /// Forgets a deleted topic, and awaits its successor.
+    pub(crate) fn forget_deleted(&mut self, topic: TopicId) {
+        let live = self
+            .initialized
+            .get(&topic)
+            .or(self.initializing.get(&topic));
+        if let Some(name) = live.map(|it| it.name.clone()) {
+            self.start_awaiting(&name);
+        }
+
+        self.remove(topic);
+    }
+
+    /// An estimate of the memory, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         // The map of initializing topics keeps a node when they are done.
         let maps = [&self.initializing, &self.initialized]
             .map(|it| tree_bytes::<TopicId, TopicPartitions>(it.len().max(1)));
         let topics = (self.initializing.values().chain(self.initialized.values()))
             .map(|topic| text_bytes(&topic.name) + tree_bytes::<i32, ()>(topic.partitions.len()));
-        let deleting = self.deleting.values().map(|name| text_bytes(name));
+        let names = self.deleting.values().chain(&self.awaited);
+        let names = names.map(|name| text_bytes(name));
 
         shared_bytes::<Self>()
             + tree_bytes::<TopicId, String>(self.deleting.len())
-            + topics.chain(maps).chain(deleting).sum::<usize>()
+            + self.awaited.capacity() * size_of::<String>()
+            + topics.chain(maps).chain(names).sum::<usize>()
     }
 }

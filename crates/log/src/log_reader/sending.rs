@@ -122,7 +122,10 @@ impl LogSlice {
         };
 
         let was_appended = || segment.appended_bytes.reach_back_to(self.position);
-        was_appended() && self.is_in_memory() && was_appended()
+
+        // The last page of a truncated file is still in the cache.
+        let is_whole = || (self.file.size_bytes()).is_ok_and(|size| size >= self.bytes().end);
+        was_appended() && self.is_in_memory() && is_whole() && was_appended()
     }
 
     /// Returns the whole batches of a small slice if they are at hand, and need no others to confirm them.
@@ -148,22 +151,29 @@ impl LogSlice {
         copy.truncate(count);
 
         // A reader may begin within a batch.
-        let start = if segment.appended_bytes.reach_back_to(self.position) {
+        let was_appended = segment.appended_bytes.reach_back_to(self.position);
+        let start = if was_appended {
             Offset(BatchHeader::decode(&copy).ok()?.base_offset).min(self.offset)
         } else {
             self.offset
         };
 
         let mut size_bytes = 0;
+        let mut count = 0;
         for batch in judge_batches(&copy, start..segment.next_offset()) {
             if !matches!(batch.verdict, Verdict::Intact | Verdict::AfterGap) {
                 return None;
             }
             size_bytes = batch.bytes().end;
+            count += 1;
         }
 
+        // The reader's offset does not confirm that of the first batch, but its successor or the segment's end does.
+        let is_at_end = self.position + size_bytes as u64 == segment.size_bytes();
+        let is_confirmed = count > 1 || (count == 1 && (was_appended || is_at_end));
+
         copy.truncate(size_bytes);
-        (size_bytes > 0).then_some(copy)
+        is_confirmed.then_some(copy)
     }
 
     /// The position at which the intact batches end. Fails if there are none. Blocks.

@@ -8,11 +8,9 @@
 
 use std::io::{self, IoSlice};
 
-use dohle_model::Offset;
 use dohle_seams::OpenMode;
 
 use crate::partition_log::PartitionLog;
-use crate::waiting::Waiting;
 
 const FILE_NAME: &str = "hand-over-checkpoint";
 
@@ -44,14 +42,6 @@ impl PartitionLog {
         self.folder
             .remove_if_there(&self.folder.path.join(FILE_NAME))
             .map(drop)
-    }
-
-    /// The largest timestamp of the batch with `offset`, if that can be read. Blocks.
-    #[must_use]
-    pub fn timestamp_at(&self, offset: Offset) -> Option<i64> {
-        let segments = self.reader.segments.load();
-        let segment = segments.iter().rfind(|it| it.base_offset() <= offset)?;
-        Some(segment.find(offset, Waiting::ForDisk).ok()??.max_timestamp)
     }
 
     fn end_as_text(&self) -> String {

@@ -131,3 +131,13 @@ fn zeros_of_a_truncated_segment_are_not_sent() {
     append(&mut log, &Sent::plain(1, SMALL), 99).unwrap();
     assert_stops_after(&log, 3, "after it");
 }
+
+#[test]
+fn file_that_has_lost_part_of_its_last_page_is_judged() {
+    let (disk, log, _) = filled(LARGE);
+    let file = disk.open(&path(SEGMENT), OpenMode::ReadWrite).unwrap();
+    file.set_size(log.reader().size_bytes() - 100).unwrap();
+
+    let sent = fetch(&log, 0, Waiting::ForDisk);
+    assert!(!sent.is_ok_and(|it| it == base_offsets(BATCHES)));
+}

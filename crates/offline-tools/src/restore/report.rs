@@ -228,9 +228,7 @@ fn losses(plan: &Plan) -> Vec<String> {
         )
     }));
 
-    lines.push(
-        "Transactional ids, the progress of share groups, and settings of single brokers or listeners.".to_owned(),
-    );
+    lines.push("Transactional ids, and settings of single brokers or listeners.".to_owned());
     lines
 }
 

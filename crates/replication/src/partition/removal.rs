@@ -261,13 +261,11 @@ impl LockedLog<'_> {
     /// Notes the end of a log whose broker shuts down, if the next start could not explain it otherwise. Blocks.
     pub(super) fn note_shutdown(&self) {
         /// Older records are uncommitted because too few replicas are in sync, and `acks=1` may have confirmed many.
-        const ON_THEIR_WAY_MAX_MS: u64 = 300_000;
+        const ON_THEIR_WAY_MAX_MS: i64 = 300_000;
 
         let partition = self.partition();
-        let now_ms = partition.environment.clock.now_ms();
-        let first_uncommitted = self.timestamp_at(partition.high_watermark());
-        let is_on_its_way =
-            first_uncommitted.is_some_and(|it| now_ms.abs_diff(it) <= ON_THEIR_WAY_MAX_MS);
+        let since_ms = partition.environment.clock.now_ms() - ON_THEIR_WAY_MAX_MS;
+        let is_on_its_way = self.was_appended_since(partition.high_watermark(), since_ms);
 
         let reader = partition.reader();
         let is_empty = reader.log_start_offset() == reader.log_end_offset();

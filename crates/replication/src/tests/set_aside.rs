@@ -13,10 +13,7 @@ use tokio::time::{Instant, advance, sleep};
 
 use super::leadership::follow;
 use super::manager::{FOLDERS, Metadata, folders_in, new_world, remove, start, topic};
-use super::{
-    AppendCompletion, BatchBuilder, Compression, Fixture, TransactionCheck, ValidatedBatch, append,
-    end, fetched, fixture, lead, unsynced,
-};
+use super::{Fixture, append, end, fetched, fixture, lead, unsynced};
 use crate::directories::disk_reserve::DirectorySpace;
 use crate::directories::set_aside::SetAsideRetention;
 use crate::partition::Partition;
@@ -453,16 +450,9 @@ async fn clean_shutdown_notes_uncommitted_records_only_if_they_are_recent() {
     for (age, is_noted) in [(Duration::ZERO, true), (Duration::from_hours(1), false)] {
         let fixture = fixture(unsynced());
         lead(&fixture.partition, &[1, 2], &[1, 2], 0);
-
-        let mut builder = BatchBuilder::new(Compression::None);
-        builder.record(fixture.environment.clock.now_ms(), None, None, &[]);
-        let batch = ValidatedBatch::own(builder.build(), TransactionCheck::Nothing).unwrap();
-
-        let completion = AppendCompletion::new(1);
-        let partition = &fixture.partition;
-        partition.enqueue_append(batch, RequiredAcks::Leader, &completion, 0, None);
-        partition.drain_appends();
-        completion.wait().await;
+        append(&fixture.partition, "a", RequiredAcks::Leader)
+            .await
+            .unwrap();
 
         advance(age).await;
         fixture.partition.close_log().unwrap();

@@ -10,10 +10,20 @@ use crate::store::Store;
 /// The object with the generation of its writer, and the addresses at which that reaches its controllers, as text.
 const CONTROLLERS: &str = "controllers";
 
-fn own_addresses(services: &Services) -> Vec<String> {
+fn controller_addresses(services: &Services) -> Vec<String> {
     let config = services.effective.load();
     let address = |(host, port): &(String, u16)| format!("{}:{port}", host.to_lowercase());
     config.controller_addresses.iter().map(address).collect()
+}
+
+/// These stand for the controller of a single node that names none.
+fn listener_addresses(services: &Services) -> Vec<String> {
+    let config = services.effective.load();
+    let fixed = config.listeners.iter().filter(|it| it.port != 0);
+
+    fixed
+        .map(|it| format!("{}:{}", it.host.as_deref().unwrap_or_default(), it.port).to_lowercase())
+        .collect()
 }
 
 /// The addresses in `text`, unless it is of an earlier generation, or has one of `own`. Controllers are replaced one at
@@ -38,14 +48,19 @@ impl Store {
         };
 
         let text = String::from_utf8_lossy(&object.bytes);
-        let others = other_addresses(&text, self.claim().generation, &own_addresses(services));
+        let own = [controller_addresses(services), listener_addresses(services)].concat();
+        let others = other_addresses(&text, self.claim().generation, &own);
         Ok(others.map(|others| TieringError::OtherAddresses(others.join(","))))
     }
 
     /// Stores this cluster's addresses. It must just have written the token.
     pub(super) async fn write_addresses(&self, services: &Services) -> Result<(), TieringError> {
-        let addresses = own_addresses(services).join(" ");
-        let text = format!("{} {addresses}\n", self.claim().generation);
+        let mut addresses = controller_addresses(services);
+        if addresses.is_empty() {
+            addresses = listener_addresses(services);
+        }
+
+        let text = format!("{} {}\n", self.claim().generation, addresses.join(" "));
         let key = self.key(CONTROLLERS);
 
         self.bucket().put(&key, text.into()).await?;

@@ -150,6 +150,11 @@ fn archive_continues_after_a_gap_with_its_records() {
     }
 }
 
+/// A value whose batch the source sends as Kafka does, without judging it, while that is in memory from its append.
+fn unjudged() -> String {
+    "x".repeat(140_000)
+}
+
 #[test]
 fn damaged_batch_fails_its_partition_until_a_recovery_skips_it() {
     // A byte of the records, of the offset, of the leader epoch, and of the length.
@@ -160,7 +165,7 @@ fn damaged_batch_fails_its_partition_until_a_recovery_skips_it() {
             catch_up(east, west).await;
 
             let damage = async {
-                east.write(EVENTS, &["b", "c", "d"]).await;
+                east.write(EVENTS, &["b", &unjudged(), "d"]).await;
                 east.wound_at(1, EVENTS, 2, Wound::Flip(position));
             };
             unnoticed(east, west, true, damage).await;
@@ -200,7 +205,7 @@ fn last_batch_of_a_segment_is_not_copied_to_a_damaged_offset() {
             .await;
 
             let damage = async {
-                east.write(EVENTS, &["c", "d", "e"]).await;
+                east.write(EVENTS, &[&unjudged(), "d", "e"]).await;
                 // The offset 2 becomes 3.
                 east.wound_at(1, EVENTS, 2, Wound::Flip(7));
             };
@@ -376,7 +381,7 @@ fn copying_continues_after_a_pause_behind_a_skipped_batch() {
         mirror(east, west, &[], &["a"]).await;
 
         let damage = async {
-            east.write(EVENTS, &["b"]).await;
+            east.write(EVENTS, &[&unjudged()]).await;
             east.wound_at(1, EVENTS, 1, Wound::Flip(65));
         };
         unnoticed(east, west, true, damage).await;

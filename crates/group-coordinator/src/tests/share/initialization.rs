@@ -189,3 +189,27 @@ async fn the_second_attempt_overtakes_the_state_that_an_earlier_group_has_left()
         "a start offset is kept"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_topic_is_awaited_without_members_and_by_the_next_coordinator() {
+    for has_existed in [false, true] {
+        let service = Service::new().await;
+        if has_existed {
+            service.set_topic("jobs", JOBS, 1).await;
+        }
+
+        let mut first = Worker::new("first");
+        first.beat(&service).await;
+        first.leave(&service).await;
+
+        if has_existed {
+            service.delete_topic("jobs", JOBS).await;
+        }
+        service.set_topic("jobs", MAILS, 1).await;
+        service.reload().await;
+
+        Worker::new("second").beat(&service).await;
+        let offsets = service.persister.of(MAILS).into_iter().map(|it| it.1);
+        assert_eq!(Vec::from_iter(offsets), [0], "{has_existed}");
+    }
+}
