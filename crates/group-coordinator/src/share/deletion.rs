@@ -26,7 +26,7 @@ pub(crate) struct Deletion {
 }
 
 impl ShareGroupManager {
-    /// Starts to delete the state of the `topics` that may have any.
+    /// Starts to delete the state of the `topics` that may have any, and ends the wait for them.
     ///
     /// # Errors
     /// `GROUP_ID_NOT_FOUND` and `NON_EMPTY_GROUP`.
@@ -41,7 +41,8 @@ impl ShareGroupManager {
         group.check_empty()?;
 
         Ok(self.locks.attempt(Arc::clone(&group.id), |lock| {
-            topics.retain(|topic| group.state_partitions.has_topic(topic.id));
+            let state = &group.state_partitions;
+            topics.retain(|topic| state.has_topic(topic.id) || state.awaits(topic.name.as_str()));
 
             let mut draft = self.sessions.draft(groups, context, group_id);
             draft.update_state_partitions(|state| {

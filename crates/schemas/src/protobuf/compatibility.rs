@@ -12,9 +12,10 @@ use crate::limits::INCOMPATIBILITIES_MAX;
 use crate::{Effort, Incompatibility, TooComplex};
 
 const NEW_NUMBER: &str =
-    "Keep the field as it was, or reserve its number and add a field with a new name and number.";
+    "Keep the field as it was, or reserve its number and add a field with a new one.";
 
-const KEEP_NUMBERS: &str = "Keep the numbers of the existing names.";
+const KEEP_NUMBERS: &str =
+    "Keep the numbers of the existing names. A field may give up a number that you reserve.";
 const KEEP_TYPE: &str = "Keep the type, and add a field with a new number. If no value is affected, set the \
                          compatibility to NONE for this change.";
 
@@ -62,6 +63,12 @@ fn scalar_group(kind: Type) -> Type {
         Type::Bytes => Type::String,
         other => other,
     }
+}
+
+/// A message that reserves a number has given up its values on purpose.
+fn reserves(message: &Message, number: u64) -> bool {
+    let mut ranges = message.reserved.ranges.iter();
+    i64::try_from(number).is_ok_and(|number| ranges.any(|range| range.contains(&number)))
 }
 
 /// Whether a scalar type holds every value of another one in its group.
@@ -189,8 +196,11 @@ impl Comparison<'_> {
 
             let path = joined(name, &field.name);
 
-            let namesake = writer.field_named(&field.name);
-            if let Some(written) = namesake.filter(|it| it.number != field.number) {
+            if let Some(written) = writer.field_named(&field.name)
+                && written.number != field.number
+                && !reserves(reader, written.number)
+                && !reserves(writer, field.number)
+            {
                 let problem = format!(
                     "The field has the number {} in the reader, and {} in the writer.",
                     field.number, written.number

@@ -237,6 +237,7 @@ fn a_change_of_values_is_incompatible_although_confluent_accepts_it() {
         ("string a = 1;", "repeated string a = 1;", false),
         ("bool a = 1; bool b = 2;", "bool b = 1; bool a = 2;", true),
         ("bool a = 1;", "bool b = 1; bool a = 2;", true),
+        ("bool a = 1;", "reserved 1; string a = 2;", false),
         ("bool a = 1;", "bool renamed = 1;", false),
         (
             &with_enum("P = 0; Q = 1;"),

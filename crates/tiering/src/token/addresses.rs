@@ -3,6 +3,11 @@
 //! Both know the token, and nothing on their disks differs. A cluster that has really moved looks like a copy, so an
 //! operator has to claim its bucket.
 
+use std::io;
+use std::path::{Path, absolute};
+
+use dohle_config::{AdvertisedAddress, Listener};
+
 use crate::error::TieringError;
 use crate::services::Services;
 use crate::store::Store;
@@ -16,14 +21,53 @@ fn controller_addresses(services: &Services) -> Vec<String> {
     config.controller_addresses.iter().map(address).collect()
 }
 
-/// These stand for the controller of a single node that names none.
-fn listener_addresses(services: &Services) -> Vec<String> {
-    let config = services.effective.load();
-    let fixed = config.listeners.iter().filter(|it| it.port != 0);
+fn advertised_addresses(services: &Services) -> Vec<String> {
+    let address = |listener: &Listener| match &listener.advertised {
+        AdvertisedAddress::Address { host, port } => {
+            Some(format!("{}:{port}", host.to_lowercase()))
+        }
+        AdvertisedAddress::LocalAddress { port } => Some(format!("*:{port}")),
+        AdvertisedAddress::Nowhere => None,
+    };
 
-    fixed
-        .map(|it| format!("{}:{}", it.host.as_deref().unwrap_or_default(), it.port).to_lowercase())
-        .collect()
+    let config = services.effective.load();
+    config.listeners.iter().filter_map(address).collect()
+}
+
+/// The name of this machine and the folder of the metadata, as one word.
+fn place(services: &Services) -> io::Result<String> {
+    let disk = &services.environment.disk;
+    let host = match disk.read_to_end(Path::new("/proc/sys/kernel/hostname")) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        read => read?,
+    };
+
+    let folder = absolute(&services.effective.load().metadata_log_dir)?;
+    let place = format!("{}:{}", String::from_utf8_lossy(&host), folder.display());
+    Ok(place.split_whitespace().collect())
+}
+
+/// What identifies this cluster.
+///
+/// | Its controllers are | It has |
+/// | --- | --- |
+/// | at addresses of the network | these addresses |
+/// | on loopback, where `dohle dev` changes their ports | these addresses, and its place |
+/// | not named, as in a single node | its advertised addresses, and its place |
+fn own_addresses(services: &Services) -> Result<Vec<String>, TieringError> {
+    let mut addresses = controller_addresses(services);
+    let is_loopback = |it: &String| it.starts_with("127.") || it.starts_with("localhost:");
+    if !addresses.iter().all(is_loopback) {
+        return Ok(addresses);
+    }
+
+    if addresses.is_empty() {
+        addresses = advertised_addresses(services);
+    }
+
+    let place = place(services).map_err(|error| TieringError::Local(error.to_string()))?;
+    addresses.push(place);
+    Ok(addresses)
 }
 
 /// The addresses in `text`, unless it is of an earlier generation, or has one of `own`. Controllers are replaced one at
@@ -48,18 +92,16 @@ impl Store {
         };
 
         let text = String::from_utf8_lossy(&object.bytes);
-        let own = [controller_addresses(services), listener_addresses(services)].concat();
+
+        // A single node may have got the settings of a quorum since.
+        let own = [own_addresses(services)?, advertised_addresses(services)].concat();
         let others = other_addresses(&text, self.claim().generation, &own);
         Ok(others.map(|others| TieringError::OtherAddresses(others.join(","))))
     }
 
     /// Stores this cluster's addresses. It must just have written the token.
     pub(super) async fn write_addresses(&self, services: &Services) -> Result<(), TieringError> {
-        let mut addresses = controller_addresses(services);
-        if addresses.is_empty() {
-            addresses = listener_addresses(services);
-        }
-
+        let addresses = own_addresses(services)?;
         let text = format!("{} {}\n", self.claim().generation, addresses.join(" "));
         let key = self.key(CONTROLLERS);
 

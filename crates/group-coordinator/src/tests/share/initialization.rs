@@ -213,3 +213,18 @@ async fn a_topic_is_awaited_without_members_and_by_the_next_coordinator() {
         assert_eq!(Vec::from_iter(offsets), [0], "{has_existed}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn deleting_the_offsets_of_an_awaited_topic_leaves_its_start_to_the_reset_policy() {
+    let service = Service::new().await;
+    let mut first = Worker::new("first");
+    first.beat(&service).await;
+    first.leave(&service).await;
+
+    service.set_topic("jobs", JOBS, 1).await;
+    let response = service.delete_offsets(&["jobs"]).await;
+    assert_eq!(response.responses[0].error_code, 0);
+
+    Worker::new("second").beat(&service).await;
+    assert_eq!(service.persister.of(JOBS)[0].1, -1);
+}
