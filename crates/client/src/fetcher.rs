@@ -566,9 +566,12 @@ impl Fetcher {
                     self.cluster
                         .warn_once(format!("Retrying partition {topic}-{index} after {error}"));
                 }
-                (code, ..) if code == Some(ErrorCode::CorruptMessage) || !error.is_transient() => {
-                    return Err(error.into());
+                (Some(code @ ErrorCode::CorruptMessage), ..) => {
+                    let text =
+                        format!("The broker has a damaged batch in partition {topic}-{index}");
+                    return Err(ClientError::refused(code.code(), Some(&text)).into());
                 }
+                _ if !error.is_transient() => return Err(error.into()),
                 _ if self.backoff.has_reached_max() => {
                     self.cluster.warn_once(format!(
                         "Partition {topic}-{index} cannot be read yet: {error}"

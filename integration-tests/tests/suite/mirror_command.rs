@@ -291,7 +291,7 @@ fn differences(pair: &mut Pair) -> Result<()> {
         copy,
         VERIFY,
         1,
-        "difference: orders-0: The batches at offset 3 differ.",
+        "difference: orders-0: The mirror's batch at offset 3 is damaged.",
     )
     .map(drop)
 }

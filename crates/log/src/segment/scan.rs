@@ -271,7 +271,7 @@ impl SegmentScan {
         while self.position() < position && !self.is_at_end() {
             match self.intact_batch()? {
                 Some(header) => self.advance(&header),
-                None => drop(self.skip_damage()?),
+                None => _ = self.skip_damage()?,
             }
         }
 

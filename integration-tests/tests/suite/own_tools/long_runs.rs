@@ -81,7 +81,7 @@ fn leader_dies() -> Result<()> {
 }
 
 fn replica_differs(tools: &KafkaTools) -> Result<()> {
-    const CHECKSUM_POSITION: u64 = 17;
+    const CHECKSUM: std::ops::Range<usize> = 17..21;
 
     let _permit = JvmPermits::acquire(1);
     let cluster = ToolCluster::start(Server::Dohle, 2, &[])?;
@@ -108,10 +108,16 @@ fn replica_differs(tools: &KafkaTools) -> Result<()> {
         .iter()
         .find(|path| path.exists())
         .context("node 2 has no replica")?;
-    fs::OpenOptions::new()
-        .write(true)
-        .open(copy)?
-        .write_all_at(&[0; 4], CHECKSUM_POSITION)?;
+
+    // The first batch gets another value and a checksum that fits, because the broker would send no damaged one.
+    let mut batch = fs::read(copy)?;
+    batch.truncate(12 + usize::try_from(i32::from_be_bytes(batch[8..12].try_into()?))?);
+    batch[100] ^= 1;
+
+    let checksum = crc32c::crc32c(&batch[CHECKSUM.end..]);
+    batch[CHECKSUM].copy_from_slice(&checksum.to_be_bytes());
+    let file = fs::OpenOptions::new().write(true).open(copy)?;
+    file.write_all_at(&batch, 0)?;
 
     let options = format!(
         "--broker-list {} --topics-include ord.* --time -2 --fetch-size 20000 --max-wait-ms 50 --report-interval-ms 1",
@@ -136,7 +142,8 @@ fn replica_differs(tools: &KafkaTools) -> Result<()> {
     };
 
     let ours = findings(start(&format!("kafka-replica-verification {options}"))?)?;
-    ensure!(ours[0].ends_with("replica 2's checksum 0"), "{ours:?}");
+    let ending = format!("replica 2's checksum {checksum}");
+    ensure!(ours[0].ends_with(&ending), "{ours:?}");
 
     same(
         "the findings",

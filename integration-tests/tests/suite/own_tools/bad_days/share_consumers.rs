@@ -354,7 +354,10 @@ fn hanging_leader() -> Result<()> {
 
 fn damaged_batch() -> Result<()> {
     let (cluster, topic) = with_queue(1, "1", &[])?;
-    produce(&format!("{topic} --sync"), "pay 100\npay 200\npay 300\n")?;
+
+    // Like Kafka, the broker sends such a large batch without judging it, while that is in memory from its append.
+    let lines = format!("pay 100\npay 200{}\npay 300\n", " ".repeat(70_000));
+    produce(&format!("{topic} --sync"), &lines)?;
 
     let path = folder_of_orders(&cluster)?.join(format!("{:020}.log", 0));
     let mut damaged = fs::read(&path)?;

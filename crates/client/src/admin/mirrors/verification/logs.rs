@@ -209,6 +209,15 @@ impl Verification<'_> {
                 {
                     self.skip_deleted(cursor, readers, error).await
                 }
+                (Ok(_), Err(error)) if error.code() == Some(ErrorCode::CorruptMessage) => {
+                    let text = format!(
+                        "The mirror's batch at offset {} is damaged. Later ones were not compared.",
+                        cursor.next
+                    );
+                    self.observe(Difference, &cursor.name(), text);
+                    cursor.abandon();
+                    Ok(())
+                }
                 (Err(error), _) | (_, Err(error)) => Err(error.clone()),
             };
 
