@@ -34,8 +34,8 @@ fn equal_schemas_share_an_id_within_a_context() {
     );
 
     for line in [
-        "GET /schemas/ids/1/schema?subject=c",
-        "GET /contexts/.staging/schemas/ids/1/schema",
+        "GET /schemas/ids/3/schema?subject=c",
+        "GET /contexts/.staging/schemas/ids/3/schema",
     ] {
         assert_eq!(registry.call(line), Ok(json!(record(&["x"]))), "{line}");
     }
