@@ -1,3 +1,5 @@
+//go:build cgo
+
 // Does what `python/schema-registry/indexes.py` does, with Confluent's serializers for Go.
 package main
 

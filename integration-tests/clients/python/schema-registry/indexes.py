@@ -2,7 +2,7 @@
 
 Usage: indexes.py REGISTRY DESCRIPTORS JOB...
 
-The job TOPIC,MESSAGE prints a record in hexadecimal, and TOPIC,MESSAGE,RECORD the name of the message that it is read as.
+The job TOPIC,MESSAGE prints a record in hexadecimal, and TOPIC,MESSAGE,RECORD the name of the message that is read.
 """
 
 import sys
