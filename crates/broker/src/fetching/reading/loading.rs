@@ -51,6 +51,11 @@ impl FetchOperation {
                 read.clear();
             }
         }
+
+        // A replica may just have moved to a disk that has had its turn. The next fetch gets its records.
+        for result in &mut self.results {
+            result.records.take_if(|it| matches!(it, Records::Found(_)));
+        }
     }
 
     /// The log directory of the first partition that needs the disk, unless it is one of `read`.
