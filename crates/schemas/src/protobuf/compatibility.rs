@@ -5,6 +5,7 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
+use super::constant::Constant;
 use super::model::{Field, Message, OWN_FILE, Schema, Scope};
 use super::names::{joined, simple};
 use super::types::Type;
@@ -16,6 +17,8 @@ const NEW_NUMBER: &str =
 
 const KEEP_NUMBERS: &str =
     "Keep the numbers of the existing names. A field may give up a number that you reserve.";
+const KEEP_DEFAULT: &str =
+    "Keep the default. If no record relies on it, set the compatibility to NONE for this change.";
 const KEEP_TYPE: &str = "Keep the type, and add a field with a new number. If no value is affected, set the \
                          compatibility to NONE for this change.";
 
@@ -62,6 +65,19 @@ fn scalar_group(kind: Type) -> Type {
         Type::Sfixed64 => Type::Fixed64,
         Type::Bytes => Type::String,
         other => other,
+    }
+}
+
+/// The value of a field that a record lacks.
+fn default_of(schema: &Schema, field: &Field) -> Constant {
+    match (&field.default, field.kind) {
+        (Some(declared), _) => declared.clone(),
+        (None, Type::String | Type::Bytes) => Constant::String(Vec::new()),
+        (None, Type::Enum(id)) => {
+            let first = schema.enumeration(id).values.first();
+            Constant::Word(first.map_or(0, |it| it.number).to_string())
+        }
+        (None, _) => Constant::Word("0".to_owned()),
     }
 }
 
@@ -397,6 +413,11 @@ impl Comparison<'_> {
 
             let problem = format!("{problem} The reader's does not hold all of these values.");
             self.report(kind, path, problem, KEEP_TYPE);
+        } else if self.changes_default(reader, writer) {
+            let problem = format!(
+                "The field {number} has another default in the reader, which gets it from records without the field."
+            );
+            self.report(Incompatibility::VALUE_CHANGED, path, problem, KEEP_DEFAULT);
         }
 
         if let (Some(read), Some(written)) = (reader.label, writer.label)
@@ -413,6 +434,21 @@ impl Comparison<'_> {
                 format!("The writer repeats the field {number}, and the reader keeps one value.");
             self.report(Incompatibility::VALUE_CHANGED, path, problem, KEEP_TYPE);
         }
+    }
+
+    /// Whether a record without the field means another value to the reader, because one of them declares a default.
+    fn changes_default(&self, reader: &Field, writer: &Field) -> bool {
+        if writer.is_required || (reader.default.is_none() && writer.default.is_none()) {
+            return false;
+        }
+
+        let read = default_of(self.reader, reader);
+        let written = default_of(self.writer, writer);
+        let read = read.encode(self.reader, reader.kind);
+        let written = written.encode(self.writer, writer.kind);
+
+        read.zip(written)
+            .is_some_and(|(read, written)| read != written)
     }
 
     /// The kind of incompatibility between two types. The contents of messages are compared later.

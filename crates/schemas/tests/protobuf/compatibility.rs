@@ -261,3 +261,39 @@ fn a_change_of_values_is_incompatible_although_confluent_accepts_it() {
         assert_eq!(!found.is_empty(), changes, "from {writer} to {reader}");
     }
 }
+
+#[test]
+fn another_default_is_a_change_of_values_and_another_spelling_is_none() {
+    for (writer, reader, changes) in [
+        (
+            "int32 a = 1 [default = 5]",
+            "int32 a = 1 [default = 7]",
+            true,
+        ),
+        ("int32 a = 1 [default = 5]", "int32 a = 1", true),
+        ("string a = 1", "string a = 1 [default = 'x']", true),
+        ("S a = 1", "S a = 1 [default = Q]", true),
+        ("S a = 1", "S a = 1 [default = P]", false),
+        ("bool a = 1", "bool a = 1 [default = false]", false),
+        (
+            "int32 a = 1 [default = 0x10]",
+            "int64 a = 1 [default = 16]",
+            false,
+        ),
+        (
+            "double a = 1 [default = 5]",
+            "double a = 1 [default = 5.0]",
+            false,
+        ),
+    ] {
+        let [written, read] = [writer, reader].map(|field| {
+            let text = format!("enum S {{ P = 3; Q = 4; }} message M {{ optional {field}; }}");
+            parse(&text, Strictness::Stored).unwrap()
+        });
+
+        let found = read.incompatibilities(&written, &mut Effort::default());
+        let kinds = Vec::from_iter(found.unwrap().iter().map(|it| it.kind));
+        let expected = Vec::from_iter(changes.then_some(Incompatibility::VALUE_CHANGED));
+        assert_eq!(kinds, expected, "from {writer} to {reader}");
+    }
+}
