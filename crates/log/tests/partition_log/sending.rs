@@ -138,6 +138,5 @@ fn file_that_has_lost_part_of_its_last_page_is_judged() {
     let file = disk.open(&path(SEGMENT), OpenMode::ReadWrite).unwrap();
     file.set_size(log.reader().size_bytes() - 100).unwrap();
 
-    let sent = fetch(&log, 0, Waiting::ForDisk);
-    assert!(!sent.is_ok_and(|it| it == base_offsets(BATCHES)));
+    assert_stops_after(&log, BATCHES - 1, "without its last bytes");
 }
